@@ -49,7 +49,7 @@ MOVED: Final[dict[str, str | None]] = {
     "trio_gossip.services.keys.store": "trio_gossip._model.keystore",
     "trio_gossip.services.state": None,
     "trio_gossip.services.state.records": "trio_gossip.services._state.records",
-    "trio_gossip.state_changes": "trio_gossip._runtime.watch",
+    "trio_gossip.state_changes": "trio_gossip._runtime.state.watch",
     "trio_gossip.subscription": "trio_gossip._runtime.subscription",
     "trio_gossip.tags": "trio_gossip._model.tags",
     "trio_gossip.web.serving": "trio_gossip.web._serve",

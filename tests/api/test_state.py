@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from trio_gossip import LocalProtocolError, StateChange, StateItem
-from trio_gossip._runtime.watch import CHANGES_SUBSCRIPTIONS_MAX
+from trio_gossip._runtime.state.watch import CHANGES_SUBSCRIPTIONS_MAX
 
 
 async def settled(*clusters, key, value, of=None):

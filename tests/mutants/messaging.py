@@ -5,12 +5,12 @@ import math
 from tests.mutants.catalogue import mutant
 from trio_gossip.codec._native import codec
 from trio_gossip.codec.messages import Broadcast
+from trio_gossip.engine._fetching import Fetcher
 from trio_gossip.engine._messaging.gaps import GapRecovery
 from trio_gossip.engine._messaging.messages import Messaging
 from trio_gossip.engine._messaging.ordering import InOrder
 from trio_gossip.engine._messaging.sequence import DuplicateFilter
 from trio_gossip.engine._turn.outbox import Outbox
-from trio_gossip.services._fetching import Fetcher
 
 
 @mutant("scalecube, GossipDelayTest: gossip that was delayed beyond the sweep was delivered twice")

@@ -5,7 +5,7 @@ import trio
 
 from tests.runtime.test_state_readiness import as_older_build, counter, fill
 from trio_gossip import Address, Member, MemberState
-from trio_gossip._runtime.flush import choose_heirs
+from trio_gossip._runtime.state.drain import choose_heirs
 from trio_gossip.codec._services import STATE_SERVICE
 from trio_gossip.services._state import rate_limit
 from trio_gossip.services._state.commands import StateAsk

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias, overload
 from trio_gossip._api.state import StateItem, check_text, check_value
 from trio_gossip._api.typed.shared import Changes, TypedShared, encode_item, key_name
 from trio_gossip._model.errors import LocalProtocolError
-from trio_gossip._runtime.watch import StateChanges
+from trio_gossip._runtime.state.watch import StateChanges
 from trio_gossip._util.exports import exported_from, named_in_errors
 from trio_gossip._util.json_values import dump_json
 

@@ -14,8 +14,8 @@ if TYPE_CHECKING:
     from trio_gossip._runtime.callbacks import ThreadGuard
     from trio_gossip._runtime.wildcards import WildcardWarnings
     from trio_gossip.engine import Engine
+    from trio_gossip.engine._service import Service
     from trio_gossip.engine.outputs import Output, Remark
-    from trio_gossip.services.base import Service
     from trio_gossip.transport import Transport
 
 

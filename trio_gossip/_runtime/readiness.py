@@ -97,6 +97,10 @@ class Readiness(Feature):
             listener()
         self._changed.unpark_all()
 
+    def set_leaving(self, is_leaving: bool) -> None:
+        """Set or clear the hold of a member that drains."""
+        self.set(Hold.LEAVING, "this member is leaving" if is_leaving else None)
+
     async def wait(self) -> None:
         """Wait until the member is ready.
 

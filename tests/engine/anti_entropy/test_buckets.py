@@ -10,8 +10,8 @@ from trio_gossip.codec._native.summary import BUCKETS
 from trio_gossip.codec.messages import BucketRows, BucketSums, BucketWants, Dead, Leave, SyncOpen
 from trio_gossip.engine._anti_entropy import buckets
 from trio_gossip.engine._anti_entropy.buckets import ALL_BUCKETS, ANSWERS_PER_SECOND, RECORDS_MAX
+from trio_gossip.engine._changelog import ChangeLog
 from trio_gossip.engine.membership._digest import bucket_of, id_of, mark_of
-from trio_gossip.services._changelog import ChangeLog
 from trio_gossip.testing.checkers.inside import context_of
 
 

@@ -18,8 +18,8 @@ from trio_gossip.codec.messages import Ack, Dead, Ping, SyncMembers, SyncOpen
 from trio_gossip.engine._anti_entropy.push_pull import SKIPPED_MAX
 from trio_gossip.engine._anti_entropy.session_host import FULL_PUSH_EVERY
 from trio_gossip.engine._anti_entropy.summaries import AGREEMENTS
+from trio_gossip.engine._changelog import Changes, push_rounds
 from trio_gossip.engine._turn.health import Paths
-from trio_gossip.services._changelog import Changes, push_rounds
 from trio_gossip.services._state.records import Scope
 from trio_gossip.testing import Simulation
 

@@ -35,8 +35,8 @@ from trio_gossip.engine._anti_entropy.summaries import (
     INTRODUCTIONS_PER_SECOND,
     TRIES,
 )
+from trio_gossip.engine._plane import SUM_MASK, total_of
 from trio_gossip.engine.membership._digest import term_of
-from trio_gossip.services._plane import SUM_MASK, total_of
 
 OLD = 20
 """The encoded form of an age of nine minutes."""

@@ -17,6 +17,9 @@ from trio_gossip._model.members import Member, MemberState
 from trio_gossip.codec._native.summary import BUCKETS
 from trio_gossip.codec.messages import Dead, Suspect
 from trio_gossip.engine import Engine, Notify
+from trio_gossip.engine import _changelog as recent
+from trio_gossip.engine._changelog import RUN_MAX, VERSIONS_MAX, ChangeLog
+from trio_gossip.engine._plane import SUM_MASK
 from trio_gossip.engine.membership._digest import (
     BUCKET_MASK,
     Tally,
@@ -26,9 +29,6 @@ from trio_gossip.engine.membership._digest import (
     term_of,
 )
 from trio_gossip.engine.membership._table import Membership
-from trio_gossip.services import _changelog as recent
-from trio_gossip.services._changelog import RUN_MAX, VERSIONS_MAX, ChangeLog
-from trio_gossip.services._plane import SUM_MASK
 from trio_gossip.testing.simulation.sharing import SharedTable, TableBase
 
 

@@ -20,9 +20,9 @@ from trio_gossip.codec.messages import (
     ServiceNews,
     ServiceRequest,
 )
+from trio_gossip.engine import _fetching as fetching
 from trio_gossip.engine._messaging import gaps, lazy_push
 from trio_gossip.engine._messaging.messages import LAZY_PUSH_UNIT
-from trio_gossip.services import _fetching as fetching
 from trio_gossip.testing import Simulation
 
 LONG = b"long" * 1000

@@ -6,7 +6,7 @@ import pytest
 
 from tests.services.state.world import StateWorld
 from trio_gossip._model.errors import PeerUnreachableError
-from trio_gossip.services._fetching import (
+from trio_gossip.engine._fetching import (
     FETCH_SECONDS,
     GIVE_UP_SECONDS,
     WANTED_EACH_MAX,

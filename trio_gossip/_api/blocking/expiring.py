@@ -13,7 +13,7 @@ from trio_gossip._api.blocking.reading import BlockingReading
 from trio_gossip._api.expiring import ExpiringMap, ExpiringView
 from trio_gossip._api.state import check_text
 from trio_gossip._model.errors import ClusterStoppedError
-from trio_gossip._runtime.watch import StateChange
+from trio_gossip._runtime.state.watch import StateChange
 from trio_gossip._util.exports import named_in_errors
 
 if TYPE_CHECKING:

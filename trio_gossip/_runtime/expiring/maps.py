@@ -10,7 +10,7 @@ from trio_gossip._model.errors import ClusterStoppedError, LocalProtocolError, P
 from trio_gossip._runtime.expiring.hand_over import DrainExpiring
 from trio_gossip._runtime.expiring.mesh import Mesh
 from trio_gossip._runtime.readiness import Hold
-from trio_gossip._runtime.watch import StateChange
+from trio_gossip._runtime.state.watch import StateChange
 from trio_gossip.services._expiring.channels import Report
 from trio_gossip.services._expiring.rows import HEAD, MAP_NAME_BYTES_MAX, value_of, writer_of
 from trio_gossip.services._state.records import is_key
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from trio_gossip._runtime.drain import Draining
     from trio_gossip._runtime.host import Host
     from trio_gossip._runtime.readiness import Readiness
-    from trio_gossip._runtime.watch import StateChanges, StateChangesRegistry
+    from trio_gossip._runtime.state.watch import StateChanges, StateChangesRegistry
     from trio_gossip.services._expiring.replica import Changed, Usage
 
 TTL_SECONDS_MAX: Final = 3650 * 86_400

@@ -1,4 +1,4 @@
-"""The part of a drain that concerns job records."""
+"""The part of a drain that concerns jobs."""
 
 from __future__ import annotations
 
@@ -27,7 +27,10 @@ and its member to tell the others how it has ended.
 
 
 class JobsDrain:
-    """An output of the drain: the records that peers have yet to acknowledge."""
+    """The running jobs, as an intake, and the records that peers lack, as an output.
+
+    The intake needs no closing, because a member that is leaving offers no jobs.
+    """
 
     def __init__(self, host: Host, jobs: Runners, readiness: Readiness, draining: Draining) -> None:
         self._host = host
@@ -42,7 +45,12 @@ class JobsDrain:
         self._stopped: list[Job] = []
         """The jobs whose runs were cancelled. The end of each is still to be recorded."""
         readiness.listeners.append(self._readiness_changed)
+        draining.add_intake("jobs", self._count_running)
         draining.add_output("job records", self._count, self._flush)
+
+    def _count_running(self) -> int:
+        exempt = self._draining.exempt_jobs
+        return sum(job.spec.key not in exempt for job in self._jobs.board.running)
 
     def _count(self) -> int:
         if self._is_flushed or not self._jobs.service.is_used:

@@ -8,7 +8,7 @@ from weakref import WeakValueDictionary
 
 import trio
 
-from trio_gossip._runtime.flush import hand_writes_to
+from trio_gossip._runtime.state.drain import hand_writes_to
 from trio_gossip.services._state.records import Scope
 
 if TYPE_CHECKING:

@@ -1,6 +1,6 @@
 """Anti-entropy digests that are piggybacked on pings and acks, and the sizes of bucket comparisons.
 
-A *plane* is a replicated data set with a code and a 64-bit digest (see ``services/_plane.py``). A
+A *plane* is a replicated data set with a code and a 64-bit digest (see ``engine/_plane.py``). A
 ping's *summary* is the sum of the digests of all the sender's planes, so it takes eight bytes
 however many planes there are. The summary in the ack has one of three forms:
 

@@ -27,8 +27,8 @@ from trio_gossip._util.lru import LRUDict
 from trio_gossip._util.token_bucket import TokenBucket
 from trio_gossip.codec._native.summary import BUCKETS, ID_BYTES, ROW_BYTES
 from trio_gossip.codec.messages import BucketRows, BucketSums, BucketWants
+from trio_gossip.engine._plane import MEMBERS
 from trio_gossip.engine.membership._digest import bucket_of, id_of, mark_of
-from trio_gossip.services._plane import MEMBERS
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -38,8 +38,8 @@ if TYPE_CHECKING:
     from trio_gossip.engine._anti_entropy.push_pull import PushPull
     from trio_gossip.engine._claims.builder import ClaimBuilder
     from trio_gossip.engine._context import Context
+    from trio_gossip.engine._plane import Ended
     from trio_gossip.engine.membership._table import Entry
-    from trio_gossip.services._plane import Ended
 
 ANSWERS_PER_SECOND: Final = 4.0
 """Rate limit and burst size for comparisons that peers start with this member. Excess requests get
@@ -275,7 +275,7 @@ def _decode_ids(data: bytes) -> set[int]:
 
 
 class MemberPlane:
-    """The member table as a :class:`~trio_gossip.services._plane.Plane`, for anti-entropy."""
+    """The member table as a :class:`~trio_gossip.engine._plane.Plane`, for anti-entropy."""
 
     def __init__(self, context: Context, claim_builder: ClaimBuilder, buckets: Buckets) -> None:
         self.code = MEMBERS

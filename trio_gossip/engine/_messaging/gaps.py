@@ -20,14 +20,14 @@ from trio_gossip.codec._services import GAP_RECOVERY_SERVICE
 from trio_gossip.codec.messages import Announce, Broadcast
 from trio_gossip.engine._messaging.sequence import DuplicateFilter
 from trio_gossip.engine._queue.pace import overtaking_time
-from trio_gossip.services.base import RequestRefusedError, Service
+from trio_gossip.engine._service import RequestRefusedError, Service
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from trio_gossip.engine._context import Context
     from trio_gossip.engine._messaging.sequence import BroadcastSequence
-    from trio_gossip.services.base import Host
+    from trio_gossip.engine._service import Host
 
 
 KEPT_MAX: Final = 1024

@@ -8,7 +8,7 @@ from trio_gossip._model.errors import LocalProtocolError, RemoteProtocolError
 from trio_gossip.codec import DecodeError
 from trio_gossip.codec._services import STREAM_GOSSIP_SERVICE
 from trio_gossip.codec.messages import Alive, Announce, Broadcast, Dead, ServiceNews, Suspect
-from trio_gossip.services.base import RequestRefusedError, Service
+from trio_gossip.engine._service import RequestRefusedError, Service
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from trio_gossip._model.addresses import Address
     from trio_gossip._model.members import Member
     from trio_gossip.engine._context import Context
-    from trio_gossip.services.base import Host
+    from trio_gossip.engine._service import Host
 
 
 IN_FLIGHT_MAX: Final = 64

@@ -16,8 +16,8 @@ from zlib import crc32
 import attrs
 
 from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip.engine._plane import SUM_MASK
 from trio_gossip.services._expiring.rows import HEAD, encode_row, slot_untrusted, value_of
-from trio_gossip.services._plane import SUM_MASK
 from trio_gossip.services._state.records import COUNTER_BITS, HybridClock
 from trio_gossip.services._state.store import ignore
 

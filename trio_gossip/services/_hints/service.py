@@ -18,16 +18,16 @@ from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._util.token_bucket import TokenBucket
 from trio_gossip.codec import DecodeError
 from trio_gossip.codec._services import HINTS_CAPABILITY, HINTS_SERVICE, supports
+from trio_gossip.engine._service import RequestRefusedError, Service
 from trio_gossip.services._hints import wire
 from trio_gossip.services._hints.table import HintTable
 from trio_gossip.services._hints.wire import OFFER, WANT, HintList, Introduction, Kind
-from trio_gossip.services.base import RequestRefusedError, Service
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
     from trio_gossip._model.members import Member
-    from trio_gossip.services.base import Host
+    from trio_gossip.engine._service import Host
 
 SMALL_CLUSTER_MAX: Final = 32
 """Maximum number of members at which all changes go to all peers without rounds or hints."""

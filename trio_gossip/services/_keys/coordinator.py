@@ -26,7 +26,7 @@ from trio_gossip.services._keys.wire import (
 )
 
 if TYPE_CHECKING:
-    from trio_gossip.services.base import Host
+    from trio_gossip.engine._service import Host
 
 REQUESTS_AT_ONCE: Final = 16
 """Maximum number of members that one key operation contacts concurrently. The other members wait in

@@ -15,6 +15,7 @@ from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.keystore import KEY_ID_BYTES
 from trio_gossip.codec import DecodeError
 from trio_gossip.codec._services import KEY_WARNINGS_CAPABILITY, KEYS_SERVICE, supports
+from trio_gossip.engine._service import RequestRefusedError, Service
 from trio_gossip.services._keys.coordinator import KeyChange, KeyListing
 from trio_gossip.services._keys.participant import KeyParticipant
 from trio_gossip.services._keys.report import KeyAnswer, KeyChangeError, KeyReport
@@ -26,13 +27,12 @@ from trio_gossip.services._keys.wire import (
     decode_request_untrusted,
     encode_answer,
 )
-from trio_gossip.services.base import RequestRefusedError, Service
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from trio_gossip._model.keystore import KeyStore
-    from trio_gossip.services.base import Host
+    from trio_gossip.engine._service import Host
 
 
 SAVE_SECONDS: Final = 10.0

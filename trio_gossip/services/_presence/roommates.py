@@ -5,9 +5,9 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Final
 
+from trio_gossip.engine._service import MOMENT
 from trio_gossip.services._hints.service import RENEW_SECONDS
 from trio_gossip.services._hints.wire import OFFER, WANT, Kind
-from trio_gossip.services.base import MOMENT
 
 if TYPE_CHECKING:
     from collections.abc import Collection

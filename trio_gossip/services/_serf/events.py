@@ -12,7 +12,7 @@ from trio_gossip.services._serf.clock import Clock, SeenBuffer
 from trio_gossip.services._serf.wire import EVENT_BYTES_MAX, UserEvent, write_event
 
 if TYPE_CHECKING:
-    from trio_gossip.services.base import Host
+    from trio_gossip.engine._service import Host
 
 
 @attrs.frozen

@@ -15,18 +15,18 @@ from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip.codec._base import DecodeError
 from trio_gossip.codec._memberlist import fields
 from trio_gossip.codec._memberlist.serf import SERF_KEYS
+from trio_gossip.engine._service import RequestRefusedError, Service
 from trio_gossip.services._keys.report import KeyAnswer, KeyChangeError, KeyReport
 from trio_gossip.services._keys.service import KeyCommand
 from trio_gossip.services._keys.wire import KeyOperation
 from trio_gossip.services._serf.queries import INTERNAL, Ask
 from trio_gossip.services._serf.wire import KEY_REQUEST, KEY_RESPONSE, read_map, write_map
-from trio_gossip.services.base import RequestRefusedError, Service
 
 if TYPE_CHECKING:
     from trio_gossip._model.keystore import KeyStore
+    from trio_gossip.engine._service import Host
     from trio_gossip.services._serf.service import Serf
     from trio_gossip.services._serf.wire import Query
-    from trio_gossip.services.base import Host
 
 ANSWER_SECONDS: Final = 5.0
 """Seconds to wait for all members' responses to a Serf key query."""

@@ -18,6 +18,7 @@ from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.members import MemberState
 from trio_gossip.codec._base import DecodeError
 from trio_gossip.codec._memberlist.fields import pack_host
+from trio_gossip.engine._service import MOMENT
 from trio_gossip.services._serf import filters
 from trio_gossip.services._serf.clock import Clock, SeenBuffer
 from trio_gossip.services._serf.pattern_syntax import PatternError
@@ -35,11 +36,10 @@ from trio_gossip.services._serf.wire import (
     write_relayed,
     write_response,
 )
-from trio_gossip.services.base import MOMENT
 
 if TYPE_CHECKING:
     from trio_gossip._model.addresses import Address
-    from trio_gossip.services.base import Host
+    from trio_gossip.engine._service import Host
 
 INTERNAL: Final = "_serf_"
 """Name prefix of the queries that Serf handles itself, without the application."""

@@ -13,7 +13,7 @@ from trio_gossip.services._state.wire import WallTime, encode_wall_time
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from trio_gossip.services.base import Host
+    from trio_gossip.engine._service import Host
 
 CLOCK_QUIET: Final = 60.0
 """Minimum seconds between two clock skew notices to, or about, the same member."""

@@ -14,9 +14,9 @@ from trio_gossip.services._state.records import Scope
 from trio_gossip.services._state.wire import encode_update
 
 if TYPE_CHECKING:
+    from trio_gossip.engine._service import Host
     from trio_gossip.services._state.records import Record
     from trio_gossip.services._state.slots import Held, Slots
-    from trio_gossip.services.base import Host
 
 FORWARDED_MAX: Final = 16
 """Maximum number of replaced values that a member sends to their writers after a member has

@@ -9,11 +9,11 @@ import math
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip.codec._services import LONG_DELETIONS_CAPABILITY, supports
-from trio_gossip.services.base import MOMENT
+from trio_gossip.engine._service import MOMENT
 
 if TYPE_CHECKING:
+    from trio_gossip.engine._service import Host
     from trio_gossip.services._state.shared import SharedStore
-    from trio_gossip.services.base import Host
 
 CHECK_SECONDS: Final = 30.0
 """Seconds between two checks for members that forget deletions early. Such a member counts at the

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from trio_gossip._model.addresses import Address
-    from trio_gossip.services.base import Service
+    from trio_gossip.engine._service import Service
 
 
 @attrs.frozen

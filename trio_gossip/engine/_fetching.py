@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Final, Generic, TypeVar
 import attrs
 
 from trio_gossip._model.errors import LocalProtocolError
-from trio_gossip.services.base import MOMENT
+from trio_gossip.engine._service import MOMENT
 
 if TYPE_CHECKING:
-    from trio_gossip.services.base import Host
+    from trio_gossip.engine._service import Host
 
 WANTED_MAX: Final = 256
 """Maximum number of long broadcasts that are waiting or being fetched, and separately of long

@@ -12,7 +12,7 @@ from collections import OrderedDict
 from typing import Final, Generic, TypeVar
 
 from trio_gossip._util.lru import LRUDict
-from trio_gossip.services._plane import SUM_MASK
+from trio_gossip.engine._plane import SUM_MASK
 
 K = TypeVar("K")
 
