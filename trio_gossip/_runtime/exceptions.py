@@ -21,11 +21,13 @@ def raise_unwrapped(group: BaseExceptionGroup[BaseException]) -> NoReturn:
     try:
         raise error
     finally:
+        # Raising inside the caller's `except` block has made the group the error's context.
         error.__context__ = context
-        del error, context
+        del error, context  # the traceback refers to this frame, which would be a reference cycle
 
 
 def is_request_to_stop(error: BaseException) -> bool:
     """Return whether an exception holds Ctrl-C or only cancellations, and so is no failure."""
-    others = BaseExceptionGroup("", [error]).split(trio.Cancelled)[1]
+    group = BaseExceptionGroup("", [error])  # so that a bare exception needs no case of its own
+    _cancellations, others = group.split(trio.Cancelled)
     return others is None or others.subgroup(KeyboardInterrupt) is not None

@@ -44,9 +44,10 @@ class Journal(Feature):
     def member_changed(self, event: MemberEvent) -> None:
         """Record and log a change."""
         self._history.record(event, trio.current_time())
-        has_ended = isinstance(event, MemberFailed | MemberLeft)
-        if has_ended and not self._history.record_end(event.member.name, self._wall()):
-            self._host.bump("gone_dropped")
+        if isinstance(event, MemberFailed | MemberLeft):
+            had_room = self._history.record_end(event.member.name, self._wall())
+            if not had_room:
+                self._host.bump("gone_dropped")
         if not isinstance(event, MemberReaped) and logger.isEnabledFor(logging.INFO):
             self._log(event)
 

@@ -54,6 +54,7 @@ class Readiness(Feature):
         self.watchdog = LoopWatchdog()
         self.has_had_peers = False
         self._holds: dict[Hold, str] = {}
+        """The holds that apply, each with the sentence that explains it to an operator."""
         self._changed = trio.lowlevel.ParkingLot()
         self._established_at: float | None = trio.current_time()
 
@@ -89,7 +90,9 @@ class Readiness(Feature):
             del self._holds[hold]
         else:
             self._holds[hold] = cause
-        if Hold.JOINING in self._holds or Hold.REFUSED in self._holds:
+        # The other holds only mean that a member of the cluster is busy, behind or draining.
+        lacks_cluster = Hold.JOINING in self._holds or Hold.REFUSED in self._holds
+        if lacks_cluster:
             self._established_at = None
         elif self._established_at is None:
             self._established_at = trio.current_time()
@@ -116,19 +119,21 @@ class Readiness(Feature):
         self, schedule: Callable[[Callable[[], None]], object], poll: Poll = poll_in_task
     ) -> None:
         """Hold readiness back whenever an event loop hangs; ``schedule`` runs a callback there."""
-        is_first, self.watchdog.schedule = self.watchdog.schedule is None, schedule
+        is_first = self.watchdog.schedule is None
+        self.watchdog.schedule = schedule
         if is_first and not self._host.stopped:
             self._host.nursery.start_soon(self._watch_loop, poll)
 
     async def _watch_loop(self, poll: Poll) -> None:
+        """Hold readiness in two steps: when the loop is slow, and after ``job_patience``."""
         watchdog = self.watchdog
         patience = self._host.config.job_patience
         while True:
             await watchdog.wait_hung(min(SLOW_LOOP_SECONDS, patience), poll)
             self.set(Hold.UNRESPONSIVE, "the program's event loop does not respond")
-            if await watchdog.is_hung_for(
-                max(0.0, patience - SLOW_LOOP_SECONDS - WATCHDOG_SECONDS)
-            ):
+            # The loop has been silent for SLOW_LOOP_SECONDS, and `is_hung_for` adds one more check.
+            patience_left = max(0.0, patience - SLOW_LOOP_SECONDS - WATCHDOG_SECONDS)
+            if await watchdog.is_hung_for(patience_left):
                 text = f"the event loop has hung for {patience:g} s"
                 self._host.remark(
                     Remark("job_hangs", f"{text}: releasing this member's jobs{_BUT_RUNS}")
@@ -140,7 +145,8 @@ class Readiness(Feature):
 
     def member_changed(self, event: MemberEvent) -> None:
         """Notice the first peer."""
-        self.has_had_peers |= event.member.name != self._host.config.name
+        if event.member.name != self._host.config.name:
+            self.has_had_peers = True
 
     def end(self) -> None:
         """Wake the waiting calls."""

@@ -41,4 +41,7 @@ TEST_MACHINE: Final[ContextVar[Machine | None]] = ContextVar("test machine", def
 
 def find_runner() -> Runner | None:
     """Return the function with which the caller's test kit opens members, if it has a kit."""
-    return next(filter(None, (kit() for kit in reversed(TEST_KITS))), None)
+    for kit in reversed(TEST_KITS):
+        if (runner := kit()) is not None:
+            return runner
+    return None

@@ -45,12 +45,15 @@ class WallClock:
     def __init__(self) -> None:
         self.read = _wall_clock()
         self._ahead = self.read() - trio.current_time()
+        """Seconds by which the wall clock is ahead of trio's. Only setting it changes that much."""
         self._is_set = False
 
     def read_ms(self) -> float:
         """Return the Unix time in milliseconds, for a timestamp."""
         wall = self.read()
-        self._is_set |= abs(wall - trio.current_time() - self._ahead) > CLOCK_STEP
+        jump = wall - trio.current_time() - self._ahead
+        if abs(jump) > CLOCK_STEP:
+            self._is_set = True
         return 1000.0 * wall
 
     def was_set(self) -> bool:
@@ -60,7 +63,8 @@ class WallClock:
         the meantime.
         """
         self.read_ms()
-        was_set, self._is_set = self._is_set, False
+        was_set = self._is_set
+        self._is_set = False
         if was_set:
             self._ahead = self.read() - trio.current_time()
         return was_set

@@ -39,7 +39,9 @@ class LoopWatchdog:
     def __init__(self) -> None:
         self.schedule: Callable[[Callable[[], None]], object] | None = None
         self._pending: trio.Event | None = None
+        """Set when the loop has run the latest callback of :meth:`responds_within`."""
         self._is_owed = False
+        """Whether the loop has yet to run the callback of the routine check, once a second."""
 
     async def responds_within(self, seconds: float) -> bool:
         """Return whether the loop runs a callback in time. At most one is ever pending."""
@@ -69,17 +71,18 @@ class LoopWatchdog:
         wakes the member.
         """
         while True:
-            await poll(self._has_missed_a_check)
+            await poll(self._check_again)
             if await self.is_hung_for(max(0.0, seconds - WATCHDOG_SECONDS)):
                 return
 
-    def _has_missed_a_check(self) -> bool:
-        """Return True if the last check is still unanswered, and start a new one otherwise."""
-        if self._is_owed or self.schedule is None:
-            return self._is_owed
-        self._is_owed = True
-        with suppress(RuntimeError):  # the loop is closed, and never responds
-            self.schedule(self._answer_check)
+    def _check_again(self) -> bool:
+        """Start a routine check, or return True if the loop has not answered the last one."""
+        if self._is_owed:
+            return True
+        if self.schedule is not None:
+            self._is_owed = True
+            with suppress(RuntimeError):  # the loop is closed, and never responds
+                self.schedule(self._answer_check)
         return False
 
     def _answer_check(self) -> None:
@@ -87,7 +90,8 @@ class LoopWatchdog:
 
     async def is_hung_for(self, seconds: float) -> bool:
         """Return False as soon as the loop responds, or True after about ``seconds``."""
-        # After a pause of the whole process the deadline has passed, but the loop is healthy.
-        return not (
-            await self.responds_within(seconds) or await self.responds_within(WATCHDOG_SECONDS)
-        )
+        if await self.responds_within(seconds):
+            return False
+        # After a pause of the whole process the deadline has passed, but the loop is healthy. So
+        # it gets a second chance.
+        return not await self.responds_within(WATCHDOG_SECONDS)
