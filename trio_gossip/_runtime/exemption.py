@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._runtime.jobs.run import current_job
-from trio_gossip._runtime.rpc.server import exempt_current_call
+from trio_gossip._runtime.rpc.handler_context import exempt_current_call
 
 
 def exempt_caller() -> str | None:

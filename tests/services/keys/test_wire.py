@@ -14,8 +14,8 @@ from trio_gossip.services._keys.wire import (
     IDS_MAX,
     SECRET_BYTES_MAX,
     KeyOperation,
+    KeyPhase,
     KeyRequest,
-    Phase,
     decode_answer_untrusted,
     decode_request_untrusted,
     encode_answer,
@@ -26,11 +26,11 @@ from trio_gossip.services.base import RequestRefusedError
 IDS = st.binary(min_size=4, max_size=4)
 CHANGES = st.integers(0, 2**64 - 1)
 REQUESTS = st.one_of(
-    st.builds(KeyRequest, st.just(KeyOperation.LIST), st.just(Phase.CHECK), CHANGES),
+    st.builds(KeyRequest, st.just(KeyOperation.LIST), st.just(KeyPhase.CHECK), CHANGES),
     st.builds(
         KeyRequest,
         st.sampled_from([KeyOperation.USE, KeyOperation.REMOVE]),
-        st.sampled_from(Phase),
+        st.sampled_from(KeyPhase),
         CHANGES,
         IDS,
         leaked=st.booleans(),
@@ -38,14 +38,14 @@ REQUESTS = st.one_of(
     st.builds(
         KeyRequest,
         st.just(KeyOperation.INSTALL),
-        st.sampled_from([Phase.CHECK, Phase.RELEASE]),
+        st.sampled_from([KeyPhase.CHECK, KeyPhase.RELEASE]),
         CHANGES,
         IDS,
     ),
     st.builds(
         KeyRequest,
         st.just(KeyOperation.INSTALL),
-        st.just(Phase.DO),
+        st.just(KeyPhase.DO),
         CHANGES,
         IDS,
         st.binary(min_size=1, max_size=SECRET_BYTES_MAX),
@@ -72,7 +72,7 @@ def test_a_response_round_trips_with_its_error_and_key_ids_truncated(error, ids)
 
 
 def test_requests_and_responses_match_their_golden_bytes():
-    request = KeyRequest(KeyOperation.INSTALL, Phase.DO, 5, b"idid", b"secret")
+    request = KeyRequest(KeyOperation.INSTALL, KeyPhase.DO, 5, b"idid", b"secret")
     assert encode_request(request).hex() == "87010101054469646964" + "46736563726574" + "f4"
     assert encode_answer("no", (b"aaaa", b"bbbb")).hex() == "8301626e6f4861616161" + "62626262"
     assert decode_answer_untrusted(dumps([1, "", b"aaaa"])) == KeyAnswer(True, "", ("61616161",))
@@ -127,6 +127,6 @@ def test_a_member_that_may_reject_a_warning_is_sent_none():
     world = KeyWorld()  # its members announce no capability
     world.rings["a"].warning = lambda: "not saved"
     world.attach("a", Keys(world.rings["a"]))
-    request = encode_request(KeyRequest(KeyOperation.LIST, Phase.CHECK))
+    request = encode_request(KeyRequest(KeyOperation.LIST, KeyPhase.CHECK))
     ids = world.rings["a"].ids()
     assert world.services["a"].answer_untrusted(request, "b") == dumps([1, "", *ids])

@@ -4,7 +4,7 @@ from tests.services.hosts import Hosts
 from trio_gossip.services._keys.service import KeyCommand, Keys
 from trio_gossip.services._keys.wire import (
     KeyOperation,
-    Phase,
+    KeyPhase,
     decode_request_untrusted,
 )
 
@@ -122,7 +122,7 @@ class KeyWorld(Hosts):
 
     def settle_checks(self):
         """Deliver the requests of the check phase, and stop before the next phase."""
-        while self.next_request.phase is Phase.CHECK:
+        while self.next_request.phase is KeyPhase.CHECK:
             self.deliver()
 
     def rings_are(self, *secrets):

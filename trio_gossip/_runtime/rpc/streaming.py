@@ -8,7 +8,7 @@ import trio
 
 from trio_gossip._model.errors import ClusterStoppedError
 from trio_gossip._runtime.rpc.context import INLET
-from trio_gossip._runtime.rpc.server import current_call
+from trio_gossip._runtime.rpc.handler_context import current_call
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable

@@ -19,8 +19,8 @@ from trio_gossip.services._keys.participant import LEASE_SECONDS
 from trio_gossip.services._keys.report import KeyAnswer, KeyChangeError, KeyReport
 from trio_gossip.services._keys.wire import (
     KeyOperation,
+    KeyPhase,
     KeyRequest,
-    Phase,
     decode_answer_untrusted,
     encode_request,
 )
@@ -118,7 +118,7 @@ class KeyListing:
         locally: Callable[[KeyRequest], KeyAnswer],
         ended: Callable[[KeyReport], None],
     ) -> None:
-        request = KeyRequest(KeyOperation.LIST, Phase.CHECK)
+        request = KeyRequest(KeyOperation.LIST, KeyPhase.CHECK)
         names = [member.name for member in host.members()]
         self._ended = ended
         self._round = KeyRound(host, request, names, locally, self._done)
@@ -162,7 +162,7 @@ class KeyChange:
     ) -> None:
         self._host = host
         change = host.rng.getrandbits(64)
-        self._request = KeyRequest(operation, Phase.CHECK, change, key_id, leaked=leaked)
+        self._request = KeyRequest(operation, KeyPhase.CHECK, change, key_id, leaked=leaked)
         self._secret = secret
         self._locally = locally
         self._ended = ended
@@ -223,13 +223,13 @@ class KeyChange:
 
     def _release(self, leased: list[str]) -> None:
         """Release the leases, so that the next change need not wait for them to expire."""
-        release = attrs.evolve(self._request, phase=Phase.RELEASE)
+        release = attrs.evolve(self._request, phase=KeyPhase.RELEASE)
         self._run_round(release, leased, lambda _: self._end(refused=True))
 
     # -- commit phase -------------------------------------------------------------------
 
     def _commit(self) -> None:
-        self._request = attrs.evolve(self._request, phase=Phase.DO, secret=self._secret)
+        self._request = attrs.evolve(self._request, phase=KeyPhase.DO, secret=self._secret)
         self._secret = b""
         self._run_round(self._request, list(self._answers), self._done)
 

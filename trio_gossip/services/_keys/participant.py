@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
-from trio_gossip.services._keys.wire import KeyOperation, KeyRequest, Phase
+from trio_gossip.services._keys.wire import KeyOperation, KeyPhase, KeyRequest
 
 if TYPE_CHECKING:
     from trio_gossip._model.keystore import KeyStore
@@ -53,12 +53,12 @@ class KeyParticipant:
     def _change(self, request: KeyRequest, source: str, now: float) -> None:
         lease = self._held(now)
         holds_lease = lease is not None and (lease.holder, lease.change) == (source, request.change)
-        if request.phase is Phase.CHECK:
+        if request.phase is KeyPhase.CHECK:
             if lease is not None and lease.holder != source:
                 raise ValueError(f"{lease.holder} is changing the keys")
             self._check(request)
             self._lease = Lease(source, request.change, now + LEASE_SECONDS)
-        elif request.phase is Phase.DO:
+        elif request.phase is KeyPhase.DO:
             if not holds_lease:
                 raise ValueError("the lease for this change has expired")
             self._lease = None

@@ -22,8 +22,8 @@ from trio_gossip.services._keys.report import KeyAnswer, KeyChangeError, KeyRepo
 from trio_gossip.services._keys.wire import (
     SECRET_BYTES_MAX,
     KeyOperation,
+    KeyPhase,
     KeyRequest,
-    Phase,
     decode_request_untrusted,
     encode_answer,
 )
@@ -129,7 +129,7 @@ class Keys(Service):
     def _act(self, request: KeyRequest, source: str) -> tuple[str, tuple[bytes, ...]]:
         error = self._participant.act(request, source, self._host.now)
         self._host.bump("key_request_denied" if error else "key_request_done")
-        if not error and (request.phase is Phase.DO or request.operation is KeyOperation.LIST):
+        if not error and (request.phase is KeyPhase.DO or request.operation is KeyOperation.LIST):
             error = self._unsaved()
             self._schedule_save()
         return error, self._participant.store.ids()

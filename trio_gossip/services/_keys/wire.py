@@ -40,7 +40,7 @@ class KeyOperation(IntEnum):
     REMOVE = 3
 
 
-class Phase(IntEnum):
+class KeyPhase(IntEnum):
     """A phase of a key change. The values are used on the wire."""
 
     CHECK = 0
@@ -67,7 +67,7 @@ class KeyRequest:
     """
 
     operation: KeyOperation
-    phase: Phase
+    phase: KeyPhase
     change: int = 0
     key_id: bytes = b""
     secret: bytes = attrs.field(default=b"", repr=False)
@@ -98,7 +98,7 @@ def decode_request_untrusted(payload: bytes) -> KeyRequest:
     items = _items(payload, 7)
     try:
         operation = KeyOperation(_small(items[1]))
-        phase = Phase(_small(items[2]))
+        phase = KeyPhase(_small(items[2]))
     except ValueError:
         raise DecodeError("field") from None
     request = KeyRequest(
@@ -110,9 +110,9 @@ def decode_request_untrusted(payload: bytes) -> KeyRequest:
         flag(items[6]),
     )
     is_list = operation is KeyOperation.LIST
-    is_install = operation is KeyOperation.INSTALL and phase is Phase.DO
+    is_install = operation is KeyOperation.INSTALL and phase is KeyPhase.DO
     if (
-        (is_list and phase is not Phase.CHECK)
+        (is_list and phase is not KeyPhase.CHECK)
         or len(request.key_id) != (0 if is_list else KEY_ID_BYTES)
         or bool(request.secret) != is_install
     ):
