@@ -104,12 +104,15 @@ def _without_list_brackets(word: str) -> str:
 
 
 def _split(text: str) -> tuple[str, str | None]:
+    """Split an address into its host and the text of its port, which is None if there is none."""
     if text.startswith("["):
         host, bracket, rest = text[1:].partition("]")
-        if not bracket or (rest and not rest.startswith(":")) or not is_ip(host):
+        has_bad_suffix = rest != "" and not rest.startswith(":")
+        if not bracket or has_bad_suffix or not is_ip(host):
             raise ValueError(f"{text!r} is not an address; write an IPv6 address as [HOST]:PORT")
         return host, rest[1:] if rest else None
     if text.count(":") > 1:
+        # Without brackets, a port could not be told from the last group of an IPv6 address.
         if not is_ip(text):
             raise ValueError(f"{text!r} is not an address; write HOST:PORT or [IPV6]:PORT")
         return text, None

@@ -58,17 +58,25 @@ def why(event: MemberEvent) -> str:
     text = _REASONS[event.reason]
     if isinstance(event, MemberUpdated) and event.reason is not Reason.TAKEOVER:
         return "its metadata, address or versions have changed"
+    # Only a suspicion or a failure has accusers and evidence, and a restart needs neither.
     if not isinstance(event, MemberSuspected | MemberFailed) or event.reason is Reason.RESTARTED:
         return text
     if (found := finding_of(event)) is not None:
         text = _EVIDENCE[found]
-    first, *others = event.accusers or ("",)
-    text += f"; suspected by {first}" if first else ""
-    return text + (f", confirmed by {' and '.join(others)}" if others else "")
+    accuser, *confirmers = event.accusers or ("",)
+    if accuser:
+        text += f"; suspected by {accuser}"
+    if confirmers:
+        text += f", confirmed by {' and '.join(confirmers)}"
+    return text
 
 
 def numbers_of(event: MemberEvent, age: float | None = None) -> str:
-    """Return the event's remaining details for verbose output, starting with its ``age``."""
+    """Return the event's remaining details for verbose output, starting with its ``age``.
+
+    The reason, the incarnation and the life always appear. The other details appear only if the
+    event has them: for example, ``tried`` is empty if the update came from another member.
+    """
     member = event.member
     parts = [] if age is None else [f"{age:.1f} s ago"]
     parts += [

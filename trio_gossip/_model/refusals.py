@@ -23,7 +23,8 @@ def refusal_name(number: int) -> str:
 
 def refusal_error(message: str, number: int, text: str) -> RemoteProtocolError:
     """Return an error with ``message`` for the refusal that has this number and text."""
-    error = (PeerBusyError if number == RefusalReason.BUSY else RemoteProtocolError)(message)
+    error_type = PeerBusyError if number == RefusalReason.BUSY else RemoteProtocolError
+    error = error_type(message)
     error.reason = refusal_name(number)
     if number == RefusalReason.NOT_ADMITTED and OTHER_CLUSTER in text:
         error.reason = "other cluster"

@@ -54,7 +54,8 @@ def _is_handled_here(record: logging.LogRecord) -> bool:
 @contextmanager
 def relayed_logs() -> Generator[None]:
     """Relay the records that this thread logs within the block."""
-    relay = _local.relay = _Relay()
+    relay = _Relay()
+    _local.relay = relay
     try:
         yield
     finally:

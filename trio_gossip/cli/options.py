@@ -17,7 +17,9 @@ if TYPE_CHECKING:
 
     from trio_gossip._bootstrap.options.option import Option
 
-ON_COMMAND_LINE: Final = {normalized(each.name): each for each in OPTIONS if not each.is_secret}
+ON_COMMAND_LINE: Final = {
+    normalized(option.name): option for option in OPTIONS if not option.is_secret
+}
 """The agent's options by parameter name. Every user of a host can read a process's arguments."""
 
 profile_option = click.option(
@@ -51,16 +53,16 @@ def _parse(option: Option, text: str) -> Any:
 def agent_parameters() -> list[click.Parameter]:
     """Return the agent's options. They have no defaults, and do not read the environment."""
     return [
-        click.Option([f"--{each.name}"], is_flag=True, help=each.help)
-        if each.is_flag
+        click.Option([f"--{option.name}"], is_flag=True, help=option.help)
+        if option.is_flag
         else click.Option(
-            [f"--{each.name}"],
-            metavar=each.metavar,
-            type=Parsed(partial(_parse, each)),
-            multiple=each.is_repeatable,
-            help=each.help,
+            [f"--{option.name}"],
+            metavar=option.metavar,
+            type=Parsed(partial(_parse, option)),
+            multiple=option.is_repeatable,
+            help=option.help,
         )
-        for each in ON_COMMAND_LINE.values()
+        for option in ON_COMMAND_LINE.values()
     ]
 
 

@@ -82,9 +82,9 @@ def nonblocking_stderr() -> Generator[None]:
 
 def _replace_stderr(old: TextIO, new: TextIO) -> None:
     sys.stderr = new
-    for each in logging.root.handlers:
-        if getattr(each, "stream", None) is old:
-            cast("logging.StreamHandler[TextIO]", each).setStream(new)
+    for handler in logging.root.handlers:
+        if getattr(handler, "stream", None) is old:
+            cast("logging.StreamHandler[TextIO]", handler).setStream(new)
 
 
 class NonblockingOutput(io.FileIO):

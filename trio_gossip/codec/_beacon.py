@@ -71,7 +71,7 @@ def signposts_of(cluster: bytes, label: bytes) -> list[int]:
 
 
 def _label_tags(labels: Sequence[bytes], nonce: bytes) -> list[bytes]:
-    return [blake2b(each, digest_size=4, key=nonce).digest() for each in labels]
+    return [blake2b(label, digest_size=4, key=nonce).digest() for label in labels]
 
 
 def encode_query(

@@ -136,7 +136,7 @@ class Fetcher(ABC, Generic[Announcement, Content]):
 
     def _has_room(self, holder: str) -> bool:
         fetches = self._fetches.values()
-        from_holder = sum(each.first == holder for each in fetches)
+        from_holder = sum(fetch.first == holder for fetch in fetches)
         return len(fetches) < WANTED_MAX and from_holder < WANTED_EACH_MAX
 
     def _start_fetch(
@@ -146,7 +146,8 @@ class Fetcher(ABC, Generic[Announcement, Content]):
         now = self._host.now
         until = now + GIVE_UP_SECONDS
         request_at = now + FETCH_SECONDS
-        fetch = self._fetches[key] = _Fetch(key, announcement, request, holder, until, request_at)
+        fetch = _Fetch(key, announcement, request, holder, until, request_at)
+        self._fetches[key] = fetch
         self._add_holder(fetch, holder)
 
     def _add_holder(self, fetch: _Fetch[Announcement], holder: str) -> None:
@@ -164,7 +165,8 @@ class Fetcher(ABC, Generic[Announcement, Content]):
         """Send a request to the first of ``holders`` that has a free slot, if there is any."""
         in_flight = self._in_flight
         holder = next(
-            (each for each in holders if in_flight[each] < self._member_concurrency), None
+            (candidate for candidate in holders if in_flight[candidate] < self._member_concurrency),
+            None,
         )
         if holder is None or in_flight.total() >= self._concurrency:
             return

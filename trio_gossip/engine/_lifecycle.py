@@ -191,5 +191,6 @@ class Lifecycle:
         name.
         """
         claim = claim_of(me)
-        claim.vouched_by, claim.features = "x" * VOUCHER_BYTES, 0  # features share that room
+        claim.vouched_by = "x" * VOUCHER_BYTES
+        claim.features = 0  # They share the voucher's room.
         return self._context.outbox.fits(self._context.codec.encode(claim))

@@ -82,7 +82,8 @@ class Probe(ABC):
         self._probes = probes
         self._context = probes.context
         self._reserved = reserved
-        probes.last_id = self.id = probes.last_id + 1
+        probes.last_id += 1
+        self.id = probes.last_id
         self.name = name
         self.address = address
         self.began = self._context.now
@@ -135,7 +136,8 @@ class Probe(ABC):
             sequence = self._probes.draw(self)
             if sequence is None:
                 break
-            intermediary = self.intermediaries[sequence] = entry.member
+            intermediary = entry.member
+            self.intermediaries[sequence] = intermediary
             asked.append(intermediary.name)
             request = IndirectPing(sequence, self.name, self.address, context.name, budget)
             context.outbox.packet(
@@ -349,7 +351,7 @@ class ProbeTable:
 
     def port_closed(self, address: Address) -> None:
         """Pass an ICMP port-unreachable error to the probes that are waiting on ``address``."""
-        for probe in [each for each in self.waiting.values() if each.address == address]:
+        for probe in [probe for probe in self.waiting.values() if probe.address == address]:
             if probe.id in self.waiting:  # an earlier callback may have ended this probe
                 probe.port_closed()
 

@@ -83,8 +83,11 @@ class ClusterMachine(RuleBasedStateMachine):
     profile: ClassVar[str] = "lan"
     settings_of_members: ClassVar[dict[str, bool | int | float]] = {}
 
-    _playing: Playing | None = None
-    _outer_exception: BaseException | None = None
+    def __init__(self) -> None:
+        self._playing: Playing | None = None
+        self._steps: list[Step] = []
+        self._outer_exception: BaseException | None = None
+        super().__init__()
 
     # -- hooks for subclasses -----------------------------------------------------------
 
@@ -133,7 +136,6 @@ class ClusterMachine(RuleBasedStateMachine):
             seed=seed, nodes=self.nodes, profile=self.profile, config=self.settings_of_members
         )
         self._outer_exception = sys.exception()
-        self._steps: list[Step] = []
         self._playing = Playing(scenario, self.checkers, hostile=True)
         self.simulation.observe(_Forwarder(self))
         self._play.form()
@@ -173,7 +175,9 @@ class ClusterMachine(RuleBasedStateMachine):
         if self._playing is not None:
             violations = self._play.report.violations
             if violations:  # not an assert: pytest would append its explanation to the JSON
-                raise AssertionError(self._failure_text([str(each) for each in violations[:5]]))
+                raise AssertionError(
+                    self._failure_text([str(violation) for violation in violations[:5]])
+                )
 
     def teardown(self) -> None:
         """Remove all faults, let the cluster converge, and check the invariants once more."""

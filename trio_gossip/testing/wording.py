@@ -75,7 +75,8 @@ def message_text(message: object) -> str:
         case UserMessage(sender="", payload=payload) if text := _serf_text(payload):
             return text
         case UserMessage(sender=sender, payload=payload):
-            return f"message {sender and f'of {sender} '}{len(payload)} bytes"
+            of_sender = f"of {sender} " if sender else ""
+            return f"message {of_sender}{len(payload)} bytes"
         case Leave(name=name, incarnation=incarnation):
             return f"leave {name}@{incarnation}"
         case Conflict(name=name, holder=holder):

@@ -131,7 +131,8 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
         self._has_keys = keyring is not None
         if keyring is None and label and sealing == "memberlist":
             keyring = Keyring([Key.generate()])  # a placeholder that no peer has
-            accept_plain = send_plain = True
+            accept_plain = True
+            send_plain = True
         if not isinstance(keyring, Keyring):
             raise TypeError(f"keyring must be a Keyring, not {type(keyring).__name__}")
         if len(label) > LABEL_BYTES_MAX:
@@ -145,6 +146,7 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
         self._store = KeyringStore(keyring, self._key_fault)
         self._label = label
         if inner.locator is not None:
+            # The inner transport has created its locator without knowing of any label.
             inner.locator.get_labels = lambda: (label, b"" if self.send_plain else label)
         self._is_native = sealing == "native"
         self._sealer: PacketSealer = (
@@ -253,7 +255,7 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
                     opened.append(Packet(data.removeprefix(self._plain_header), source))
                     continue
                 self._log_throttled(str(source), trouble, now)
-            opened += [Packet(each, source) for each in good]
+            opened += [Packet(payload, source) for payload in good]
             for answer, to in outgoing:
                 self._inner.send_packet(answer, to)
         return opened

@@ -142,7 +142,8 @@ class Fabric:
             key = source if source in known else "", target if target in known else ""
         path = self.paths.get(key)
         if path is None:
-            path = self.paths[key] = Path(self.faults, self.seed, *key)
+            path = Path(self.faults, self.seed, *key)
+            self.paths[key] = path
         return path
 
     def count(self, name: str, endpoint: Endpoint) -> None:

@@ -100,7 +100,8 @@ class MemoryNetwork:
             text = f"cannot bind {Address(host, port)}: address already in use"
             raise OSError(errno.EADDRINUSE, text)
         self._fabric.hosts.add(host)
-        endpoint = self._fabric.endpoints[address] = Endpoint(address)
+        endpoint = Endpoint(address)
+        self._fabric.endpoints[address] = endpoint
         return MemoryTransport(self._fabric, endpoint)
 
     def set_faults(self, **changes: Unpack[FaultChanges]) -> None:
@@ -222,5 +223,5 @@ def _host_of(host: Host) -> str:
 
 
 def _changed(faults: Faults, changes: FaultChanges) -> Faults:
-    named: dict[str, Any] = {name: each for name, each in changes.items() if each is not None}
+    named: dict[str, Any] = {name: value for name, value in changes.items() if value is not None}
     return attrs.evolve(faults, **named)

@@ -211,6 +211,7 @@ class MemoryTransport(Transport[MemoryStatistics]):
         ours, theirs = stream_pair(there, back)
         for owner, stream in ((self._endpoint, ours), (peer, theirs)):
             owner.streams[stream] = None
+            # ``stream_pair`` knows nothing of endpoints, so each end learns of its owner here.
             stream.on_close = owner.forget_stream
         port = EPHEMERAL_PORTS[next(self._ports) % len(EPHEMERAL_PORTS)]
         peer.backlog.append((theirs, self._fabric.source(self.local_address.host, port, target)))

@@ -62,7 +62,7 @@ async def look_up(
     except RuntimeError as error:  # the host's thread limit prevents a resolver thread
         raise OSError(errno.EAGAIN, f"cannot look up {host!r}: {error}") from error
     # The other address type, (int, bytes), occurs only in Python builds without IPv6.
-    return [(each, cast("SocketAddress", raw)) for each, _, _, _, raw in found]
+    return [(found_family, cast("SocketAddress", raw)) for found_family, _, _, _, raw in found]
 
 
 class AddressBook:
@@ -88,7 +88,8 @@ class AddressBook:
         """Convert and cache the source address of a datagram."""
         if len(self.sources) >= _CACHED_ADDRESSES_MAX:
             self.sources.clear()
-        source = self.sources[raw] = address_of(raw)
+        source = address_of(raw)
+        self.sources[raw] = source
         return source
 
     def find_target(self, address: Address) -> SocketAddress | None:

@@ -59,7 +59,7 @@ def bind_dual_beside(udp: socket.socket, tcp: socket.socket) -> tuple[socket.soc
     """
     raw = ("::", udp.getsockname()[1], 0, 0)
     with ExitStack() as undo:
-        new_udp, new_tcp = (_unbound(undo, socket.AF_INET6, each.type, raw) for each in (udp, tcp))
+        new_udp, new_tcp = (_unbound(undo, socket.AF_INET6, sock.type, raw) for sock in (udp, tcp))
         if not is_dual(new_udp):
             raise OSError(errno.EAFNOSUPPORT, "this system has no dual-stack sockets")
         with _sharing_port(udp, tcp, new_udp, new_tcp):
@@ -75,9 +75,9 @@ def _sharing_port(*sockets: socket.socket) -> Generator[None]:
     """Let sockets bind the same port during the block."""
     option: int = getattr(socket, "SO_REUSEPORT", socket.SO_REUSEADDR)  # Windows has only one
     with ExitStack() as undo:
-        for each in sockets:
-            each.setsockopt(socket.SOL_SOCKET, option, 1)
-            undo.callback(each.setsockopt, socket.SOL_SOCKET, option, 0)
+        for sock in sockets:
+            sock.setsockopt(socket.SOL_SOCKET, option, 1)
+            undo.callback(sock.setsockopt, socket.SOL_SOCKET, option, 0)
         yield
 
 
@@ -88,7 +88,7 @@ def is_taken(address: Address, kind: int = socket.SOCK_STREAM) -> bool:
         address: An IP literal and a port.
         kind: The socket type.
     """
-    return any(_is_bound(each, kind) for each in (address, *_overlapping(address)))
+    return any(_is_bound(candidate, kind) for candidate in (address, *_overlapping(address)))
 
 
 def is_vacant(address: Address) -> bool:
@@ -150,7 +150,8 @@ def _bind(family: int, raw: SocketAddress) -> tuple[socket.socket, socket.socket
             if not is_in_use(error) or attempts_left == 0:
                 raise
             # Windows reserves long ranges for one protocol, and assigns ports consecutively.
-            is_tcp_first ^= error.errno == errno.EACCES
+            if error.errno == errno.EACCES:
+                is_tcp_first = not is_tcp_first
     raise AssertionError("the last attempt returns or raises")
 
 

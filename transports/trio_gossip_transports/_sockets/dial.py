@@ -113,8 +113,8 @@ async def _connect_unless_vacant(sock: trio.socket.SocketType, raw: SocketAddres
             await sock.connect(raw)
             nursery.cancel_scope.cancel()
     except BaseExceptionGroup as group:
-        errors = [each for each in group.exceptions if not isinstance(each, trio.Cancelled)]
-        if errors and all(isinstance(each, OSError) for each in errors):
+        errors = [error for error in group.exceptions if not isinstance(error, trio.Cancelled)]
+        if errors and all(isinstance(error, OSError) for error in errors):
             raise errors[0] from None
         raise
 

@@ -102,6 +102,7 @@ class ErrorQueue:
     def _record(
         self, ancillary: list[tuple[int, int, bytes]], target: SocketAddress | None
     ) -> None:
+        """Count an entry of the error queue, and keep its destination if that port is closed."""
         for level, kind, data in ancillary:
             is_error = (level, kind) in (
                 (socket.IPPROTO_IP, _IP_RECVERR),
@@ -110,14 +111,14 @@ class ErrorQueue:
             if not is_error or len(data) < _EXTENDED_ERROR.size:
                 continue
             number, origin, *_ = _EXTENDED_ERROR.unpack_from(data)
+            # Only "port unreachable" from the other host says that no process is listening.
             if number != errno.ECONNREFUSED or origin not in _BY_ICMP:
                 self.others[name_of(OSError(number, ""))] += 1
                 continue
             self.refused += 1
             address = address_of(target) if target else None
-            if address is None or (
-                address not in self._pending and len(self._pending) >= REFUSALS_MAX
-            ):
+            has_room = address in self._pending or len(self._pending) < REFUSALS_MAX
+            if address is None or not has_room:
                 self.dropped += 1
             else:
                 self._pending[address] = None

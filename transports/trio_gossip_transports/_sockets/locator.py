@@ -127,7 +127,8 @@ class SocketLocator:
 
         with listen_beside(self._source or self._transport.local_address, port) as tcp:
             close_in_children(tcp)
-            accepter = Accepter(tcp, closed := trio.Event())
+            closed = trio.Event()
+            accepter = Accepter(tcp, closed)
             try:
                 yield accept
             finally:
@@ -157,10 +158,10 @@ class SocketLocator:
             with suppress(ValueError):
                 return dns.resolver.Resolver()
             lines = Path("/etc/resolv.conf").read_bytes().decode("latin-1").splitlines()
-            servers = [each for each in lines if each.split()[:1] == ["nameserver"]]
-            odd = [each for each in servers if not any(map(is_ip, each.split()[1:2]))]
+            servers = [line for line in lines if line.split()[:1] == ["nameserver"]]
+            odd = [line for line in servers if not any(map(is_ip, line.split()[1:2]))]
             resolver = dns.resolver.Resolver(configure=False)
-            text = io.StringIO("\n".join(each for each in lines if each not in odd))
+            text = io.StringIO("\n".join(line for line in lines if line not in odd))
             resolver.read_resolv_conf(text)  # pyright: ignore[reportUnknownMemberType]
             return resolver
 
@@ -171,10 +172,10 @@ class SocketLocator:
                 return []
             except dns.exception.DNSException as error:
                 raise OSError(errno.EAGAIN, str(error)) from None
-            hosts = (each.target.to_text().removesuffix(".") for each in found)
+            hosts = (record.target.to_text().removesuffix(".") for record in found)
             return [
-                ServiceRecord(each.priority, each.weight, Address(host, each.port))
-                for each, host in zip(found, hosts, strict=True)
+                ServiceRecord(record.priority, record.weight, Address(host, record.port))
+                for record, host in zip(found, hosts, strict=True)
             ]
 
         return lambda name: trio.to_thread.run_sync(look_up, name, abandon_on_cancel=True)

@@ -163,7 +163,9 @@ class TLSAccepter:
 
     def _make_room(self, host: str) -> None:
         if self._per_host.get(host, 0) >= HANDSHAKES_PER_HOST_MAX:
-            self._crowd_out(next(each for each in self._handshakes if each.host == host))
+            self._crowd_out(
+                next(handshake for handshake in self._handshakes if handshake.host == host)
+            )
         elif len(self._handshakes) >= HANDSHAKES_MAX:
             self._crowd_out(next(iter(self._handshakes)))
 

@@ -125,7 +125,7 @@ def read_ends(
     ends = [CertificateEnd("member", _name_of(own), own.not_valid_after_utc.timestamp())]
     above = _signers(own, between, trusted)
     if above:
-        first = min(above, key=lambda each: each.not_valid_after_utc)
+        first = min(above, key=lambda issuer: issuer.not_valid_after_utc)
         subject = first.subject.rfc4514_string()
         ends.append(CertificateEnd("authority", subject, first.not_valid_after_utc.timestamp()))
     return tuple(ends)
@@ -138,10 +138,16 @@ def _signers(
 
     If an issuer has two certificates, as during a CA rotation, the one that expires later is used.
     """
-    known = sorted((*trusted, *between), key=lambda each: each.not_valid_after_utc, reverse=True)
+    known = sorted(
+        (*trusted, *between), key=lambda issuer: issuer.not_valid_after_utc, reverse=True
+    )
     signers: list[Certificate] = []
     while certificate not in trusted:
-        above = (each for each in known if each not in signers and _has_signed(each, certificate))
+        above = (
+            candidate
+            for candidate in known
+            if candidate not in signers and _has_signed(candidate, certificate)
+        )
         found = next(above, None)
         if found is None:
             break

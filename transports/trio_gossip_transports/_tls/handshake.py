@@ -44,9 +44,8 @@ class _ContextProxy:
     it was rejected, so we read it from the BIO and send it ourselves.
     """
 
-    outgoing: ssl.MemoryBIO | None = None
-
     def __init__(self, context: ssl.SSLContext, alpn_protocol: str | None) -> None:
+        self.outgoing: ssl.MemoryBIO | None = None
         self._context = context
         self._alpn_protocol = alpn_protocol
 

@@ -49,8 +49,12 @@ def describe_unused(config: Config) -> list[str]:
     # A config does not record its profile, so compare it with the nearest one.
     changed = min(
         (
-            {name for name, value in _profile(each, config.wire).items() if values[name] != value}
-            for each in PROFILES
+            {
+                name
+                for name, value in _profile(profile, config.wire).items()
+                if values[name] != value
+            }
+            for profile in PROFILES
         ),
         key=len,
     )

@@ -33,7 +33,7 @@ def _one_that_knows_all(paths: list[str]) -> str | None:
     identify = partial(member_at, until=time.monotonic() + NAME_SECONDS)
     with ThreadPoolExecutor() as threads:  # a member that hangs must not use up the others' time
         found = dict(zip(paths, threads.map(identify, paths), strict=True))
-    members = {path: each for path, each in found.items() if each.get("state") != "left"}
+    members = {path: info for path, info in found.items() if info.get("state") != "left"}
     for path, member in members.items():
         listed = _listed_by(path) if member else []
         if all(_is_listed(*other, listed) for other in members.items()):

@@ -60,4 +60,4 @@ def _item_lines(result: Tree) -> Iterator[str]:
 
 
 def _table(records: list[Tree], *titles: str) -> Iterator[str]:
-    return table(titles, [[str(each[title]) for title in titles] for each in records])
+    return table(titles, [[str(record[title]) for title in titles] for record in records])

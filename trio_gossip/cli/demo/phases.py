@@ -110,7 +110,11 @@ class Phase(ABC):
     @property
     def missing(self) -> list[str]:
         """Return a description of each expectation that has not been observed yet."""
-        return [f"{each} {self._expectation}" for each in self._witnesses if each not in self.known]
+        return [
+            f"{witness} {self._expectation}"
+            for witness in self._witnesses
+            if witness not in self.known
+        ]
 
 
 class Gathering(Phase):
@@ -145,8 +149,12 @@ class Gathering(Phase):
     @property
     def missing(self) -> list[str]:
         """See :attr:`Phase.missing`."""
-        starts = [f"{each} {self._begins}" for each in self._unseen if each not in self.started]
-        sees = [f"{each} sees {', '.join(sorted(of))}" for each, of in self._unseen.items() if of]
+        starts = [f"{agent} {self._begins}" for agent in self._unseen if agent not in self.started]
+        sees = [
+            f"{observer} sees {', '.join(sorted(of))}"
+            for observer, of in self._unseen.items()
+            if of
+        ]
         return [*super().missing, *starts, *sees]
 
 

@@ -222,16 +222,16 @@ class Scene:
         self.simulation.crash(name)
 
     def _deaths(self) -> list[Rumour]:
-        return [each for each in self.watch.spread.rumours if each.ended_at is not None]
+        return [rumour for rumour in self.watch.spread.rumours if rumour.ended_at is not None]
 
     def _all_known(self) -> bool:
-        known = [each for each in self._deaths() if each.known_at is not None]
+        known = [rumour for rumour in self._deaths() if rumour.known_at is not None]
         return len(known) == len(self._victims)
 
     def _share_known(self) -> float:
         shares = [
             knowing / others if others else 1.0
-            for _, _, knowing, others in (each.curve[-1] for each in self._deaths())
+            for _, _, knowing, others in (rumour.curve[-1] for rumour in self._deaths())
         ]
         return sum(shares) / len(self._victims) if self._victims else 1.0
 
@@ -259,7 +259,7 @@ class Scene:
             plan=self.plan,
             formed_at=formed_at,
             started_at=self._last_start,
-            deaths=tuple(sorted(self._deaths(), key=lambda each: each.ended_at or 0.0)),
+            deaths=tuple(sorted(self._deaths(), key=lambda rumour: rumour.ended_at or 0.0)),
             suspicions=spread.suspicions,
             declarations=spread.declarations,
             packets=sum(process.packets_sent for process in processes),

@@ -39,8 +39,18 @@ if TYPE_CHECKING:
     from trio_gossip._model.addresses import Address
     from trio_gossip.codec.messages import Frame
 
-(PING, INDIRECT_PING, ACK, SUSPECT, ALIVE, DEAD) = range(6)
-COMPOUND, USER, COMPRESSED, NACK, CHECKED = 7, 8, 9, 11, 12
+# memberlist's message types in packets.
+PING: Final = 0
+INDIRECT_PING: Final = 1
+ACK: Final = 2
+SUSPECT: Final = 3
+ALIVE: Final = 4
+DEAD: Final = 5
+COMPOUND: Final = 7
+USER: Final = 8
+COMPRESSED: Final = 9
+NACK: Final = 11
+CHECKED: Final = 12
 
 DEPTH_MAX: Final = 4
 """Maximum nesting depth of the layers of a packet; Go members write three layers. Anything nested

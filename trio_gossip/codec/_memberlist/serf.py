@@ -45,8 +45,8 @@ class SerfCodec(MemberlistCodec):
     def unpack_untrusted(self, data: bytes) -> list[Message]:
         """Decode a packet, and turn its user messages into updates for the Serf service."""
         return [
-            ServiceNews(SERF_SERVICE, each.payload) if type(each) is UserMessage else each
-            for each in super().unpack_untrusted(data)
+            ServiceNews(SERF_SERVICE, message.payload) if type(message) is UserMessage else message
+            for message in super().unpack_untrusted(data)
         ]
 
     def stream_decoder(self, *, accepted: bool) -> StreamReader:

@@ -34,8 +34,15 @@ from trio_gossip.codec.messages import (
 if TYPE_CHECKING:
     from trio_gossip.codec.messages import Frame
 
-PING, ACK, SYNC, USER, COMPRESSED, ERROR = 0, 2, 6, 8, 9, 13
-ENCRYPTED, LABELLED = 10, 244
+# memberlist's message types in streams.
+PING: Final = 0
+ACK: Final = 2
+SYNC: Final = 6
+USER: Final = 8
+COMPRESSED: Final = 9
+ENCRYPTED: Final = 10
+ERROR: Final = 13
+LABELLED: Final = 244
 
 EXPANDED_MAX: Final = 32 * 1024 * 1024
 """Maximum decompressed size of a stream in bytes; a stream that expands to more is refused. Data is

@@ -154,9 +154,13 @@ class NativeCodec:
         if len(data) > PACKET_BYTES_MAX:
             raise DecodeError("oversized")
         count, start = _packet_count(data)
+        # Our own cluster mark is recognized by its bytes, and needs no decoding. A mark that is the
+        # only message stays, because the code below needs at least one.
         if self._mark and count > 1 and data.endswith(self._mark):
             data = data[: -len(self._mark)]
             count -= 1
+        # Fast paths for the usual packets: one probe message, one short message, or only updates.
+        # Each returns None for anything else, which is left to the general decoder.
         if count == 1:
             probe = read_probe(data, start)
             if probe is not None:
@@ -168,6 +172,7 @@ class NativeCodec:
         if updates is not None:
             return updates
         messages = [_decode_message(item) for item in load_arrays_untrusted(data, start, count)]
+        # A mark that was not removed above differs from ours, or this member has none yet.
         last = messages[-1]
         if type(last) is Belongs and fields.are_other_clusters(last.cluster, self._cluster):
             raise DecodeError("cluster")

@@ -164,6 +164,7 @@ class Buckets:
         """Compare entries, send what the peer lacks, and request what we lack (step 3)."""
         context = self._context
         comparison = self._initiated.get(message.sequence)
+        # Only the peer that we asked may respond, and only from its known address.
         if (
             comparison is None
             or comparison.peer != message.source
@@ -171,10 +172,12 @@ class Buckets:
         ):
             context.counters.increment("repair_refused")
             return
+        # A response may take several packets. The budget bounds the work that one can cause.
         comparison.packets_left -= 1
         if not comparison.packets_left:
             del self._initiated[message.sequence]
         if message.buckets == ALL_BUCKETS and not message.rows:
+            # The tables differ in too many entries for datagrams.
             context.counters.increment("repair_by_stream")
             self._push_pull.open(source, message.source)
             comparison.ended(True)
@@ -183,13 +186,14 @@ class Buckets:
         offered: dict[int, str] = {}
         for mark, entry in self._active():
             if not message.buckets >> bucket_of(mark) & 1:
-                continue
+                continue  # This packet says nothing about the member's bucket.
             mine = entry.member.incarnation & INCARNATION_MASK
             version = theirs.get(id_of(mark))
             if version is None or _is_newer(mine, version):
                 offered[id_of(mark)] = entry.member.name
             if version is not None and not _is_newer(version, mine):
                 del theirs[id_of(mark)]
+        # What remains in ``theirs`` is unknown or older here, so we request it.
         comparison.ended(bool(offered or theirs))
         if offered or theirs:
             ids = list(offered)[:RECORDS_MAX]
@@ -199,7 +203,8 @@ class Buckets:
                 _encode_ids(list(theirs)[:RECORDS_MAX]),
                 _encode_ids(ids),
             )
-            self._send_claims(source, message.source, [offered[each] for each in ids], wants)
+            names = [offered[short_id] for short_id in ids]
+            self._send_claims(source, message.source, names, wants)
 
     def on_wants(self, message: BucketWants, source: Address) -> None:
         """Send claims about the members that a peer requested (step 4).
@@ -265,7 +270,7 @@ def _decode_entries(rows: bytes) -> dict[int, int]:
 
 
 def _encode_ids(ids: list[int]) -> bytes:
-    return b"".join(each.to_bytes(ID_BYTES, "big") for each in ids)
+    return b"".join(short_id.to_bytes(ID_BYTES, "big") for short_id in ids)
 
 
 def _decode_ids(data: bytes) -> set[int]:

@@ -137,13 +137,18 @@ class JoinPreflight:
                 fail(problem)
                 return
             local = self._context.me.member
-            held = next((each for each in records if each.name == local.name), None)
+            held = next((record for record in records if record.name == local.name), None)
             if held is not None and held.address != local.address and not _has_left(held):
+                # The peer lists our name at another address. The join fails either way, but a probe
+                # tells whether a live process has the name, or whether it will be released.
                 self._name_check.ask(held, partial(on_name_checked, held))
                 return
             if held is not None and (held.incarnation, held.state) > (local.incarnation, 0):
+                # The peer lists us at a higher incarnation, or at ours as not alive (state 0 is
+                # alive). It would ignore our claim as stale.
                 self._refutation.raise_incarnation(held.incarnation + 1)
             if joining:
+                # Send our table, but merge nothing until the peer has admitted us.
                 table = self._push_pull.table_sender(True, PUSH_PULL, answer=False)
                 self._peek(address, peer_name, on_sent, table, after=peek)
             else:
@@ -203,8 +208,8 @@ class JoinPreflight:
         """Peek at a peer that has received our table, and merge its table once that lists us."""
 
         def on_table(exchange: Exchange, records: list[Record], error: Exception | None) -> None:
-            if any(each.name == self._context.name for each in records):
-                names = (each.name for each in records if each.address == exchange.address)
+            if any(record.name == self._context.name for record in records):
+                names = (record.name for record in records if record.address == exchange.address)
                 found = len(records) - 1, None, next(names, None)  # The count excludes this member.
                 self._push_pull.merge.start(exchange, "", records, lambda: done(*found))
             elif error is not None or peeks == ADMISSION_CHECKS:

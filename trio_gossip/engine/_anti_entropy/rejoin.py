@@ -277,7 +277,7 @@ class Rejoin:
         sharing = context.table.active
         if address in self._seeds:
             sharing = SEED_SHARING
-            lost_seeds = sum(self._is_lost(each, None) for each in self._seeds)
+            lost_seeds = sum(self._is_lost(seed, None) for seed in self._seeds)
             pause *= max(1.0, lost_seeds / FULL_RATE_SEEDS)
         soon = (math.sqrt(age) + BACKOFF_FACTOR * sharing * pause) ** 2 - age
         longest = context.config.rejoin_interval * context.table.active * pause

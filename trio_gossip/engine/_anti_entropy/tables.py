@@ -23,10 +23,10 @@ if TYPE_CHECKING:
 
 def _pack_features(members: Sequence[Member]) -> bytes:
     """Encode a width in bytes and each member's features, padded to a multiple of eight bytes."""
-    width = (max((each.features for each in members), default=0).bit_length() + 7) // 8
+    width = (max((member.features for member in members), default=0).bit_length() + 7) // 8
     if not width:
         return b""
-    data = bytes([width]) + b"".join(each.features.to_bytes(width, "big") for each in members)
+    data = bytes([width]) + b"".join(member.features.to_bytes(width, "big") for member in members)
     return data + bytes(-len(data) % 8)
 
 
@@ -63,7 +63,9 @@ class TableSender:
             if start:
                 yield frames
                 frames = []
-            frames.append(SyncMembers([record_of(each) for each in members[start : start + chunk]]))
+            frames.append(
+                SyncMembers([record_of(member) for member in members[start : start + chunk]])
+            )
         lives = [member.life for member in members[: LIVES_BYTES_MAX // 8]]
         end.lives = struct.pack(f">{len(lives)}Q", *lives) if any(lives) else b""
         if len(end.state) == 8 and len(members) < LIVES_BYTES_MAX // 8:

@@ -191,7 +191,10 @@ class Takeover:
         pending = self._pending.pop(name)
         entry = self._context.table.get(name)
         assert entry is not None, "a verification outlived its entry"
-        (self._answered if has_answered else self._silent)(pending, entry)
+        if has_answered:
+            self._answered(pending, entry)
+        else:
+            self._silent(pending, entry)
 
     def _silent(self, pending: _Pending, entry: Entry) -> None:
         context = self._context

@@ -99,7 +99,7 @@ class Leaving:
         self._tokens = [token]
         # After a lost name conflict, peers would apply our leave to the member that owns the name.
         peers = [] if context.is_duplicate else context.peers(TOLD_MAX)
-        self._notices = [LeaveNotice(self._probes, each.member, self._changed) for each in peers]
+        self._notices = [LeaveNotice(self._probes, peer.member, self._changed) for peer in peers]
         mine = context.me.member
         context.table.replace(
             context.me, with_state(mine, MemberState.LEFT, mine.incarnation), now=context.now
@@ -111,15 +111,15 @@ class Leaving:
             context.queue.urgent.put(mine.name, context.codec.encode(goodbye))
             context.wake_gossip()
         context.timers.set(("leave_timeout", 0), context.now + context.config.leave_timeout)
-        for each in self._notices:
-            each.step()
+        for notice in self._notices:
+            notice.step()
         if not min(context.config.leave_acks, len(peers)):
             self.finish()
 
     def _changed(self) -> None:
         """Start the linger period once enough members have acked."""
         context = self._context
-        there = sum(each.is_acked or not each.is_gone for each in self._notices)
+        there = sum(notice.is_acked or not notice.is_gone for notice in self._notices)
         if self._acks < min(context.config.leave_acks, there):
             return
         if ("leave_linger", 0) not in context.timers:

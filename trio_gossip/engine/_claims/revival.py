@@ -231,9 +231,8 @@ class RevivalCheck:
         if len(self._pending) >= ASKED_MAX:
             context.counters.increment("returns_full")
             return None
-        probe = self._pending[name] = _RevivalProbe(
-            self._probes, name, address, held, self._answered
-        )
+        probe = _RevivalProbe(self._probes, name, address, held, self._answered)
+        self._pending[name] = probe
         self._pending.move_to_end(name, last=False)
         soon = max(context.now, self._next)
         if context.timers.deadline(("returns", 0)) > soon:

@@ -74,7 +74,8 @@ class Claims:
     def __init__(
         self, probes: ProbeTable, writer: TableWriter, admission: Admission, refutation: Refutation
     ) -> None:
-        context = self._context = probes.context
+        context = probes.context
+        self._context = context
         self._writer = writer
         self._admission = admission
         self._refutation = refutation
@@ -100,7 +101,8 @@ class Claims:
         whole = context.traits.accusation_whole
         jump = context.traits.accusation_jump
         if type(claim) is Alive:
-            whole = jump = INCARNATION_JUMP_MAX
+            whole = INCARNATION_JUMP_MAX
+            jump = INCARNATION_JUMP_MAX
         if claim.incarnation <= whole:
             return claim
         entry = context.table.get(claim.name)
@@ -122,6 +124,7 @@ class Claims:
         """Handle a claim that a member is alive with a given incarnation, address and metadata."""
         context = self._context
         if not origin.is_of(claim):
+            # Only the member itself may raise its incarnation by any amount.
             claim = self._clamp(claim)
         if claim.name == context.name:
             self._refutation.on_own_alive(claim, origin)
@@ -130,6 +133,7 @@ class Claims:
         if entry is None:
             self._newcomer(claim, origin)
         elif not context.traits.moves_names and self._is_elsewhere(claim, entry.member):
+            # Peers on this wire format accept no new address yet, so this is a name conflict.
             self._refutation.report(entry.member, claim.address, entry.member.address)
         elif verdict_on(claim, entry) is Verdict.OLD:
             self._learn_process(claim, entry)
@@ -138,8 +142,12 @@ class Claims:
             self.revival.is_from_elsewhere(claim, origin)
             or self.revival.has_to_answer(claim, entry.member.state, origin)
         ):
+            # The member may be unreachable at the address that it claims, so it must ack a probe
+            # before it counts as alive again.
             self.revival.verify(claim, None, origin)
         elif self.takeover.must_verify(claim, entry, origin):
+            # An active member has a new address. Two processes may share its name, so the old
+            # address is probed first.
             self.takeover.verify(claim, entry, origin)
         elif self._is_admitted(claim, entry, origin):
             self.takeover.record_unverified_move(claim, entry.member.address)

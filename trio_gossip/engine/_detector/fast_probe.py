@@ -174,7 +174,7 @@ class FastProbe:
         near = self._lifelines.neighbours(target)[:NEIGHBOURS]
         names = [entry.member.name for entry in near]
         others = context.peers(context.config.helpers, besides=target, after=names)
-        return [*near, *(each for each in others if each not in near)][: context.config.helpers]
+        return [*near, *(peer for peer in others if peer not in near)][: context.config.helpers]
 
     def _ended(self, probe: FastProbeRound, is_gone: bool | None) -> None:
         del self._rounds[probe.name]

@@ -230,7 +230,8 @@ class Lifelines:
         return entry is not self._context.me and entry.member.state is MemberState.ALIVE
 
     def _dial(self, member: Member) -> None:
-        line = self._ours[member.name] = _Lifeline(self, member.name, is_ours=True)
+        line = _Lifeline(self, member.name, is_ours=True)
+        self._ours[member.name] = line
         line.exchange = self._streams.dial(
             line, member.address, member.name, self._context.config.stream_timeout
         )
@@ -289,7 +290,8 @@ class Lifelines:
             former = self._theirs.get(frame.source)
             if former is not None:
                 self._release(former)
-            line = self._theirs[frame.source] = _Lifeline(self, frame.source, is_ours=False)
+            line = _Lifeline(self, frame.source, is_ours=False)
+            self._theirs[frame.source] = line
             line.exchange = exchange.id
             line.since = context.now
             exchange.session = line

@@ -158,7 +158,8 @@ class ProbeRound(DetectorProbe):
         """
         if self.number() is None:
             return False
-        self._accuses, self._used = accuses, tuple(besides)
+        self._accuses = accuses
+        self._used = tuple(besides)
         if wide:
             self._start_indirect_stage()
         else:

@@ -139,7 +139,8 @@ class Reach:
         self.stop()
         if not self.can_ask:
             return
-        self.verdict = self._last_result = Reached.UNKNOWN
+        self.verdict = Reached.UNKNOWN
+        self._last_result = Reached.UNKNOWN
         self.trouble = ""
         self._pause = FIRST_CHECK_SECONDS
         self._since = self._context.now
@@ -191,7 +192,9 @@ class Reach:
         """Return the number of members that must agree on a problem."""
         table = self._context.table
         is_remote = self._context.is_remote
-        afar = (each for each in table if each.member.is_active and is_remote(each.member.address))
+        afar = (
+            entry for entry in table if entry.member.is_active and is_remote(entry.member.address)
+        )
         return len([*islice(afar, WITNESSES)]) or min(WITNESSES, table.active - 1)
 
     def _pick_remote(self, count: int) -> Sequence[Entry]:

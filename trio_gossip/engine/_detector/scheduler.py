@@ -61,7 +61,9 @@ RING_EVERY: Final = 2
 hang while its host still responds to keepalive probes.
 """
 
-RING, SCAN = 0, 1
+# The two probe loops.
+RING: Final = 0
+SCAN: Final = 1
 
 
 class ProbeScheduler(Detector):
@@ -74,7 +76,8 @@ class ProbeScheduler(Detector):
     def __init__(
         self, probes: ProbeTable, claims: Claims, responder: PingResponder, lifelines: Lifelines
     ) -> None:
-        context = self._context = probes.context
+        context = probes.context
+        self._context = context
         self._probes = probes
         self._claims = claims
         self.tracker = SuspicionTracker(probes, claims, responder, self.probe_now)
@@ -84,7 +87,9 @@ class ProbeScheduler(Detector):
         self._loops: dict[int, ProbeRound] = {}
         self._rounds = context.rng.randrange(RING_EVERY)
         intervals = {RING: context.config.ring_interval, SCAN: context.config.scan_interval}
-        self._intervals = {loop: each for loop, each in intervals.items() if each is not None}
+        self._intervals = {
+            loop: interval for loop, interval in intervals.items() if interval is not None
+        }
         self._due = dict.fromkeys(self._intervals, 0.0)
 
     def start(self) -> None:
@@ -130,7 +135,8 @@ class ProbeScheduler(Detector):
         if loop in self._loops:
             context.counters.increment("probe_skipped")
             return
-        self._rounds += loop is SCAN
+        if loop is SCAN:
+            self._rounds += 1
         entry = None
         if loop is RING or (is_relaxed and self._rounds % RING_EVERY == 0):
             entry = next(iter(context.successors(context.now, self._is_ring_target, 1)), None)

@@ -180,7 +180,7 @@ class GradedSuspicion(BaseSuspicion):
         rest: list[tuple[str, int]] = []
         # Strongest evidence first, so that receivers reach the same classification even if the list
         # is truncated.
-        for other, found in sorted(others, key=lambda each: -each[1]):
+        for other, found in sorted(others, key=lambda testimony: -testimony[1]):
             room -= len(other.encode()) + NAME_HEAD_BYTES
             if room < 0:
                 break

@@ -386,7 +386,8 @@ class SuspicionTracker(SuspicionPolicy):
         if due - rto > context.now + 0.001 and due > suspicion.due:
             self._arm(name, suspicion, due)
             return
-        suspicion.stage, suspicion.final = Stage.FINAL_PING, context.now
+        suspicion.stage = Stage.FINAL_PING
+        suspicion.final = context.now
         context.timers.set(("suspicion", name), max(suspicion.due, context.now + rto))
         self._reprobes[name].ping_suspect()
 

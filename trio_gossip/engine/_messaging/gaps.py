@@ -165,7 +165,10 @@ class GapRecovery(Service):
             self._host.bump("missed_malformed")
             return
         kind, epoch, first, mask = _FORMAT.unpack(payload)
-        (self._on_request if kind == _REQUEST else self._on_gone)(source, epoch, first, mask)
+        if kind == _REQUEST:
+            self._on_request(source, epoch, first, mask)
+        else:
+            self._on_gone(source, epoch, first, mask)
 
     def _on_request(self, source: str, epoch: int, first: int, mask: int) -> None:
         """Retransmit the requested broadcasts, and report those that are gone.

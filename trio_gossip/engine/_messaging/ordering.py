@@ -136,7 +136,8 @@ class InOrder:
             if sender is not None:
                 # No more broadcasts of the previous epoch are expected.
                 self._give_up(origin, math.inf)
-            sender = self._senders[origin] = _Sender(epoch)
+            sender = _Sender(epoch)
+            self._senders[origin] = sender
             if len(self._senders) > ORIGINS_MAX:
                 oldest = next(iter(self._senders))
                 self._give_up(oldest, math.inf)

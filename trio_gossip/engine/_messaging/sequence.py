@@ -105,20 +105,25 @@ class DuplicateFilter:
     def __init__(self, skipped: Callable[[str, int, int, int], None] = _ignore) -> None:
         self._skipped = skipped
         self._windows: LRUDict[str, tuple[int, int, int]] = LRUDict()
+        """For each origin: its epoch, its highest counter, and a bitmap in which bit ``i`` is set
+        if the counter ``highest - i`` was seen. The tuples are plain, as each broadcast makes one.
+        """
 
     def is_new(self, origin: str, epoch: int, counter: int) -> bool:
         """Record a broadcast, and return True at most once for each (origin, epoch, counter)."""
         found = self._windows.get(origin)
         if found is None or found[0] < epoch:
+            # The first broadcast of an origin or of a newer epoch starts a new window.
             self._windows.put(origin, (epoch, counter, 1), ORIGINS_MAX)
             return True
         known_epoch, highest, bits = found
         if epoch < known_epoch:
-            return False
+            return False  # The window of that epoch is gone, so this may be a duplicate.
         self._windows.move_to_end(origin)
         if counter - highest > JUMP_MAX:
-            return False
+            return False  # Moving the window that far would discard the origin's real broadcasts.
         if counter > highest:
+            # Slide the window. After a jump past its whole width, only the new counter is in it.
             shift = counter - highest
             bits = (bits << shift | 1) & ((1 << WINDOW) - 1) if shift < WINDOW else 1
             self._windows[origin] = (epoch, counter, bits)
@@ -126,6 +131,7 @@ class DuplicateFilter:
                 self._skipped(origin, epoch, highest + 1, counter - 1)
             return True
         age = highest - counter
+        # A counter below the window may have been delivered, and a duplicate is worse than a loss.
         if age >= WINDOW or bits >> age & 1:
             return False
         self._windows[origin] = (epoch, highest, bits | 1 << age)

@@ -44,7 +44,8 @@ class Timers:
     def set(self, key: Key, at: float) -> None:
         """Set or move the deadline of ``key``."""
         self.mark += 1
-        entry = self._live[key] = (at, self.mark, key)
+        entry = (at, self.mark, key)
+        self._live[key] = entry
         heapq.heappush(self._heap, entry)
         if len(self._heap) > 2 * len(self._live) + _SLACK:
             self._heap = list(self._live.values())

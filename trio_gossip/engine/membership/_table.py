@@ -187,7 +187,8 @@ class Membership:
         entry = Entry(member, member.incarnation, now)
         self._entries[member.name] = entry
         self._take_address(member)
-        self._active += member.is_active
+        if member.is_active:
+            self._active += 1
         self.tally.change(None, member, now=now)
         self._place(entry, rng)
         self._tombstones.pop(member.name, None)
@@ -207,7 +208,9 @@ class Membership:
         object.
         """
         old = entry.member
-        self._active += member.is_active - old.is_active
+        is_active = member.is_active
+        if is_active != old.is_active:
+            self._active += 1 if is_active else -1
         self.tally.change(old, member, now=now)
         if member.address != old.address:
             self._drop_address(old)
@@ -233,7 +236,8 @@ class Membership:
         member = entry.member
         self._displace(entry)
         self._drop_address(member)
-        self._active -= member.is_active
+        if member.is_active:
+            self._active -= 1
         self.tally.change(member, None, now=now)
         self._tombstones[member.name] = Tombstone(
             entry.proven, member.state, member.address, now, now + keep
@@ -246,7 +250,8 @@ class Membership:
         del self._entries[entry.member.name]
         at = self._order.index(entry)
         del self._order[at]
-        self._walk -= at < self._walk
+        if at < self._walk:
+            self._walk -= 1
 
     def _take_address(self, member: Member) -> None:
         former = self._addresses.get(member.address)

@@ -178,7 +178,9 @@ class PeriodicChecker(Checker):
     every: ClassVar[int] = 2
     """Interval between checks, in seconds."""
 
-    _ticks = 0
+    def __init__(self, simulation: Simulation, findings: Findings) -> None:
+        self._ticks = 0
+        super().__init__(simulation, findings)
 
     def tick(self) -> None:
         """Check all running processes if the interval has elapsed."""
@@ -200,10 +202,12 @@ class AfterFaults(Checker):
     disturbance.
     """
 
-    _calm: float | None = None
-    """Time of the last disturbance since the faults ended, or None while faults are being
-    injected.
-    """
+    def __init__(self, simulation: Simulation, findings: Findings) -> None:
+        self._calm: float | None = None
+        """Time of the last disturbance since the faults ended, or None while faults are being
+        injected.
+        """
+        super().__init__(simulation, findings)
 
     def calm(self) -> None:
         """Start the calm period."""

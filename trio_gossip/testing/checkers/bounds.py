@@ -122,8 +122,9 @@ class MemoryBounds(_Bound, AfterFaults):
     * From 60 s after any member last received a message: no stored large broadcasts.
     """
 
-    _last_message = 0.0
-    """Time at which any member last received a message."""
+    def begin(self) -> None:
+        self._last_message = 0.0
+        """Time at which any member last received a message."""
 
     def event(self, process: Process, event: Event) -> None:
         if type(event) is MessageReceived:
@@ -196,13 +197,15 @@ class TimersKept(_Bound):
             member = entry.member
             if member.state is MemberState.SUSPECT:
                 suspects.append(member.name)
+                # While intermediaries probe the suspect, the timer of that probe is enough.
                 if not is_rechecked(process, member.name):
                     wanted.append(("suspicion", member.name))
             elif not member.is_active and member.name != process.name:
+                # A member that has left keeps its own entry, and reaps only those of others.
                 wanted.append(("reap", member.name))
         if not process.engine.is_leaving:
             wanted += [("probe_tick", 0), ("push_pull", 0)]
-        wanted += [("asking", each.id) for each in probes_with_timers(process)]
+        wanted += [("asking", probe.id) for probe in probes_with_timers(process)]
         missing = [
             f"{kind} {which}" for kind, which in wanted if (kind, which) not in context.timers
         ]

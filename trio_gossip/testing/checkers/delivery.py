@@ -288,7 +288,9 @@ class ReliableDelivery(Checker):
             return
         sender = event.sender
         self._delivered[sender] += 1
-        given = sum(each.tokens for each in all_processes(self.simulation) if each.name == sender)
+        given = sum(
+            process.tokens for process in all_processes(self.simulation) if process.name == sender
+        )
         if self._delivered[sender] > given:
             count = self._delivered[sender]
             self.wrong(f"{count} reliable messages from {sender} for only {given} commands")
@@ -333,8 +335,8 @@ class AnnouncedToAll(BroadcastToAll):
         names = self.simulation.processes
         faults = [between(process.name, name) for name in names if name != process.name]
         return any(
-            max(each.stream_cut, each.dial_refuse, each.dial_hang) > STREAM_FAULT_THRESHOLD
-            for each in faults
+            max(link.stream_cut, link.dial_refuse, link.dial_hang) > STREAM_FAULT_THRESHOLD
+            for link in faults
         )
 
 

@@ -172,7 +172,11 @@ class DetectionBound(Checker):
     def tick(self) -> None:
         self._pace.step(self.simulation)
         for name, waiting in self._waiting.items():
-            late = [each for each in waiting.items() if self._is_late(*each)]
+            late = [
+                (observer, wait)
+                for observer, wait in waiting.items()
+                if self._is_late(observer, wait)
+            ]
             for observer, (_, began) in late:
                 del waiting[observer]
                 if not observer.engine.is_leaving:
@@ -293,6 +297,7 @@ class GoneIsKnown(Checker):
         self._gone: list[_Gone] = []
 
     def ended(self, process: Process, how: str) -> None:
+        """Start timing the detection of a crash, if the rule applies to it."""
         simulation = self.simulation
         watchers = [
             other
@@ -302,13 +307,15 @@ class GoneIsKnown(Checker):
             and other.config.ring_interval is not None
             and simulation.now - other.started_at > NEWCOMER_SECONDS
         ]
-        if how != "crash" or len(watchers) < 2 or self.strangers_spoke or process.engine.is_leaving:
+        if how != "crash" or process.engine.is_leaving or self.strangers_spoke:
             return
+        if len(watchers) < 2:
+            return  # The rule needs three members, including the one that crashed.
         if simulation.now - process.started_at <= NEWCOMER_SECONDS:
-            return
+            return  # Some members may not know the process yet.
         faults = list(simulation.befallen.since(simulation.now - NEWCOMER_SECONDS))
         if [fault.name for fault in faults] != [process.name]:
-            return
+            return  # The cluster is otherwise healthy only if this crash is the one recent fault.
         host = faults[0].what == "host gone"
         held = any(holds_lifeline(other, process.name) for other in watchers)
         seconds = crash_detection_seconds(watchers[0].config, host=host, held=held)
@@ -376,12 +383,13 @@ class BuriedComesBack(Checker):
         simulation = self.simulation
         now = simulation.now
         self._count_recoveries()
+        # Only time without faults counts, so any fault since the last tick restarts all timing.
         if self.strangers_spoke or any(True for _ in simulation.befallen.since(now - 1.0)):
             self._since.clear()
             return
         running = list(simulation.processes.values())
         if any(now - other.started_at < NEWCOMER_SECONDS for other in running):
-            self._since.clear()
+            self._since.clear()  # Some members may not know the newcomer yet.
             return
         for subject in running:
             if (
@@ -394,6 +402,7 @@ class BuriedComesBack(Checker):
             accusers = [other for other in running if _lists_as_failed(other, subject)]
             since = self._since.get(subject)
             if since is None:
+                # Timing starts when a majority lists the member as failed, and ends when none does.
                 if 2 * len(accusers) > len(running):
                     self._since[subject] = now
             elif not accusers:
@@ -474,10 +483,12 @@ class ProbeRate(Checker):
         window = self._windows.get(process)
         if window is not None:
             window.pings += 1
-            window.excess += is_checking_revival(process, address, RETURN_PINGS)
+            if is_checking_revival(process, address, RETURN_PINGS):
+                window.excess += 1
             if (check := name_check_of(process, address)) is not None:
                 window.name_checks[check.id] += 1
-                window.excess += window.name_checks[check.id] <= NAME_CHECK_PINGS
+                if window.name_checks[check.id] <= NAME_CHECK_PINGS:
+                    window.excess += 1
 
     def request_arrived(self, process: Process, request: IndirectPing, source: Address) -> None:
         window = self._windows.get(process)
@@ -510,7 +521,8 @@ class ProbeRate(Checker):
             if window is None:
                 self._start_window(process)
                 continue
-            window.alone |= active_count_of(process) < 2
+            if active_count_of(process) < 2:
+                window.alone = True
             intervals = (process.engine.time - window.began) / process.config.probe_interval
             if intervals >= WINDOW:
                 self._check_window(process, window, intervals)

@@ -244,7 +244,8 @@ class Pace:
         if pace is None:
             # The engine's time is unset before it starts.
             began = max(process.engine.time, process.started_at)
-            pace = self._paces[process] = _Pace(began, 0)
+            pace = _Pace(began, 0)
+            self._paces[process] = pace
         return pace
 
     def intervals(self, process: Process) -> float:

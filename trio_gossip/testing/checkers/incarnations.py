@@ -56,7 +56,8 @@ class Ledger:
         content = content_of(after)
         if content not in claims.contents:
             claims.contents.append(content)
-        claims.left |= after.state is MemberState.LEFT
+        if after.state is MemberState.LEFT:
+            claims.left = True
         self._top[name] = max(self._top.get(name, 0), after.incarnation)
 
     def top(self, name: str) -> int:
@@ -162,14 +163,16 @@ class ClaimOrder(Checker):
 
     def changed(self, process: Process, name: str, before: TableEntry, after: TableEntry) -> None:
         if before is None or after is None or before.incarnation != after.incarnation:
-            return
+            return  # The order holds only within one incarnation of one entry.
         if before.state is MemberState.ALIVE:
+            # A suspicion that begins now is private, whatever was gossiped about an earlier one.
             self._gossiped.pop((process, name), None)
-        if (
+        is_private_suspicion_withdrawn = (
             (before.state, after.state) == (MemberState.SUSPECT, MemberState.ALIVE)
             and uses_evidence_detector(process)
             and self._gossiped.get((process, name), -1) < after.incarnation
-        ):
+        )
+        if is_private_suspicion_withdrawn:
             self.ok()
         elif RANKS[after.state] < RANKS[before.state]:
             self.wrong(
@@ -219,18 +222,19 @@ class NoResurrection(Checker):
     def changed(self, process: Process, name: str, before: TableEntry, after: TableEntry) -> None:
         key = (process, name)
         if after is None:
+            # The entry was reaped. Remember what its tombstone must hold.
             if before is not None:
                 known = max(before.incarnation, self._accusations.pop(key, 0))
                 self._tombstones[key] = (known, process.engine.time)
             return
         if not after.is_active or (before is not None and before.is_active):
-            return
+            return  # The member has not become active with this change.
         if before is not None:
             held = max(before.incarnation, self._accusations.pop(key, 0))
         else:
             held, reaped_at = self._tombstones.pop(key, (0, 0.0))
             if not held or process.engine.time - reaped_at > process.config.tombstone_time:
-                return
+                return  # The member is new, or its tombstone has expired.
         if after.incarnation <= held:
             self.wrong(
                 f"{process.name}: {after} was resurrected despite a claim at incarnation {held}"
@@ -249,12 +253,17 @@ class OwnIncarnation(LedgerChecker):
 
     def changed(self, process: Process, name: str, before: TableEntry, after: TableEntry) -> None:
         super().changed(process, name, before, after)
-        if after is not None and before is not None and name == process.name:
-            rise = after.incarnation - before.incarnation
-            if rise > INCARNATION_JUMP_MAX + 1:
-                self.wrong(f"{name} raised its incarnation by {rise}, to {after.incarnation}")
-        if after is None or name == process.name or self.strangers_spoke:
+        if after is None:
             return
+        if name == process.name:
+            if before is not None:
+                rise = after.incarnation - before.incarnation
+                # A refutation exceeds the refuted claim by one.
+                if rise > INCARNATION_JUMP_MAX + 1:
+                    self.wrong(f"{name} raised its incarnation by {rise}, to {after.incarnation}")
+            return
+        if self.strangers_spoke:
+            return  # A forged claim can name any incarnation.
         top = self.ledger.top(name)
         if after.incarnation > top:
             self.wrong(f"{process.name} lists {after}, whose incarnation never exceeded {top}")

@@ -172,8 +172,8 @@ def probes_with_timers(process: Process) -> list[Probe]:
     reprobes = scheduler.tracker._reprobes.values()
     return [
         *scheduler._busy.values(),
-        *(each.recheck for each in reprobes if each.recheck is not None),
-        *(each for each in reprobes if process.name in each._suspicion.found),
+        *(reprobe.recheck for reprobe in reprobes if reprobe.recheck is not None),
+        *(reprobe for reprobe in reprobes if process.name in reprobe._suspicion.found),
     ]
 
 
@@ -181,7 +181,7 @@ def fast_probes_of(process: Process) -> dict[int, str]:
     """Return the targets of fast probes, which follow a broken lifeline, by sequence number."""
     numbers = process.engine._components.probes._numbers
     return {
-        number: each.name for number, each in numbers.items() if isinstance(each, FastProbeRound)
+        number: probe.name for number, probe in numbers.items() if isinstance(probe, FastProbeRound)
     }
 
 
@@ -199,7 +199,7 @@ def is_checking_revival(process: Process, address: Address, tries: int) -> bool:
     Only the first ``tries`` attempts count.
     """
     asked = process.engine._components.revival._pending
-    return any(each.address == address and each.tries <= tries for each in asked.values())
+    return any(probe.address == address and probe.tries <= tries for probe in asked.values())
 
 
 def name_check_of(process: Process, address: Address) -> Probe | None:

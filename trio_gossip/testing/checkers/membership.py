@@ -39,8 +39,10 @@ if TYPE_CHECKING:
     from trio_gossip.testing.simulation.process import Process
 
 
-_ALIVE, _SUSPECT = MemberState.ALIVE, MemberState.SUSPECT
-_FAILED, _LEFT = MemberState.FAILED, MemberState.LEFT
+_ALIVE: Final = MemberState.ALIVE
+_SUSPECT: Final = MemberState.SUSPECT
+_FAILED: Final = MemberState.FAILED
+_LEFT: Final = MemberState.LEFT
 
 TRANSITIONS: Final[dict[type, tuple[frozenset[MemberState | None], MemberState | None]]] = {
     MemberJoined: (frozenset((None, _FAILED, _LEFT)), _ALIVE),
@@ -351,7 +353,10 @@ class JoinOutcome(Checker):
         for output in outputs:
             if type(output) is OpenExchange and output.peer_name is None:
                 running = self.simulation.processes.values()
-                seed = next((each for each in running if each.address == output.address), None)
+                seed = next(
+                    (candidate for candidate in running if candidate.address == output.address),
+                    None,
+                )
                 for token, stream in context_of(process).outbox.commands.items():
                     if stream == output.exchange:
                         self._seeds[process, token] = seed
@@ -359,13 +364,15 @@ class JoinOutcome(Checker):
     def completed(self, process: Process, complete: Complete) -> None:
         key = (process, complete.token)
         if key not in self._seeds:
-            return
+            return  # The command was not a join.
         seed = self._seeds.pop(key)
         if complete.error is not None:
-            self.ok()
+            self.ok()  # A failed join promises nothing.
         elif not isinstance(complete.result, int) or complete.result < 1:
             self.wrong(f"{process.name} joined, but the result was {complete.result!r} members")
         elif seed is None or self.strangers_spoke or not seed.running or seed.engine.is_leaving:
+            # The joiner may rightly not know a seed that has gone, and forged packets can change
+            # any entry.
             return
         elif seed.config.versions != process.config.versions:
             self.wrong(f"{process.name} joined {seed.name}, which has different versions")
@@ -446,16 +453,19 @@ class LivesApart(Checker):
         life = event.member.life
         known = self._known.setdefault(process, {})
         before = known.get(name)
-        begins = type(event) is MemberJoined
+        is_join = type(event) is MemberJoined
+        # A life of 0 is unknown, so a change from or to it shows nothing.
         if before is not None and before.life and life and before.life != life:
-            if begins and before.is_over:
+            if is_join and before.is_over:
                 self.ok()
             else:
                 self.wrong(
                     f"{process.name}: {type(event).__name__} changed the life of"
                     f" {name} without a restart"
                 )
-        if begins and name in self._restarted and self._restarted.pop(name) == life:
+        # The join that follows a restart settles it; ``turned`` reports those that remain.
+        failed_life = self._restarted.pop(name, None) if is_join else None
+        if failed_life == life:
             self.wrong(f"{process.name}: {name} failed as restarted, but its life is unchanged")
         if event.reason is Reason.RESTARTED:
             self._restarted[name] = life

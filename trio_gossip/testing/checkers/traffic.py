@@ -127,7 +127,8 @@ class Amplification(Checker):
             key = (process, source)
             self._credit[key] = self._credit.get(key, 0) + len(data)
         elif not _knows(process, source):
-            self._reply, self._left = (process, source), len(data)
+            self._reply = (process, source)
+            self._left = len(data)
 
     def turned(self, process: Process, outputs: list[Output]) -> None:
         self._reply = None
@@ -145,7 +146,8 @@ class Amplification(Checker):
                     self.ok()
             return
         key = (process, address)
-        credit = self._credit[key] = self._credit.get(key, 0) - len(data)
+        credit = self._credit.get(key, 0) - len(data)
+        self._credit[key] = credit
         if credit < 0:
             self.wrong(f"{process.name} sent {address} {-credit} bytes more than it received")
         else:
@@ -226,7 +228,7 @@ class SendsPerRumour(Checker):
         if after is None:
             sender.removed[name] = now
         elif now - sender.removed.pop(name, now) >= process.config.tombstone_time:
-            for update in [each for each in sender.sent if each[1] == name]:
+            for update in [key for key in sender.sent if key[1] == name]:
                 del sender.sent[update]
 
     def news_sent(
@@ -234,18 +236,25 @@ class SendsPerRumour(Checker):
     ) -> None:
         if is_resent(news, answering=answering) or self._is_verdict(process, news, address):
             return
-        head = news[0] if news else None
         for position, message in enumerate(news):
             update = _update_key(message)
             if update is None:
                 continue
-            if isinstance(message, Alive | Suspect | Dead) and (
-                answering or self._is_direct(process, message, address) or _is_direct_leave(news)
-                if position == 0
-                else isinstance(head, Ping) and message.name == head.target
-            ):
-                continue
-            self._count(process, update)
+            if not self._is_for_recipient(process, news, position, address, answering=answering):
+                self._count(process, update)
+
+    def _is_for_recipient(
+        self, process: Process, news: Messages, position: int, address: Address, *, answering: bool
+    ) -> bool:
+        """Return whether the message at ``position`` is a direct claim, and not gossip."""
+        message = news[position]
+        if not isinstance(message, Alive | Suspect | Dead):
+            return False
+        if position == 0:
+            return answering or self._is_direct(process, message, address) or _is_direct_leave(news)
+        # Lifeguard's buddy system attaches an accusation to each ping of the accused.
+        head = news[0]
+        return isinstance(head, Ping) and message.name == head.target
 
     def _is_verdict(self, process: Process, messages: Sequence[Message], address: Address) -> bool:
         """Return whether a packet is the first to tell ``address`` of the sender's own verdict.
@@ -280,11 +289,15 @@ class SendsPerRumour(Checker):
         sender = self._senders[process]
         sender.sent[update] += 1
         count = sender.sent[update]
-        sender.lossy |= context_of(process).losses.is_lossy
-        limit = (lossy_limit if sender.lossy else transmit_limit)(process.config, sender.peak)
+        if context_of(process).losses.is_lossy:
+            sender.lossy = True
+        if sender.lossy:
+            limit = lossy_limit(process.config, sender.peak)
+        else:
+            limit = transmit_limit(process.config, sender.peak)
         # Recompute the excess each time: what exceeded an earlier, lower limit may be allowed now.
         if count > limit and (
-            sum(max(0, each - limit) for each in sender.sent.values())
+            sum(max(0, sends - limit) for sends in sender.sent.values())
             > context_of(process).counters.get("repair_told", 0)
         ):
             self.wrong(f"{process.name} sent {update} {count} times, but the limit is {limit}")
@@ -384,7 +397,7 @@ class Quiescence(Settling):
                     return
             # A member that looks for a failed member sends the dead message, to prompt a
             # refutation.
-            there = [each.address for each in self.simulation.processes.values()]
+            there = [peer.address for peer in self.simulation.processes.values()]
             is_search = type(message) is Dead and address not in there
             if self._resting is not None and isinstance(message, UPDATE_TYPES) and not is_search:
                 self._unexpected_update = f"{process.name} sent {message} to {address}"
@@ -406,6 +419,7 @@ class Quiescence(Settling):
         if self._calm is None or not self.simulation.processes:
             return
         now = self.simulation.now
+        # No hook reports a change of state, so it is detected by comparing digests.
         digests = [
             process.state.planes[scope].digest
             for process in self.simulation.processes.values()
@@ -420,6 +434,8 @@ class Quiescence(Settling):
             self._equal_since = None
             self._resting = None
             return
+        # The tables must stay equal for ``REST_SECONDS``. Only then must the cluster be quiet, and
+        # streams are counted from that moment.
         if self._equal_since is None:
             self._equal_since = now
         if self._resting is None and now - self._equal_since >= REST_SECONDS:

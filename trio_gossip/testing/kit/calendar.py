@@ -36,7 +36,7 @@ class Calendar:
         self._clusters = clusters
 
     def _calls(self) -> list[JobCalls]:
-        return [each._driver.jobs.ranked or each._driver.jobs for each in self._clusters()]
+        return [cluster._driver.jobs.ranked or cluster._driver.jobs for cluster in self._clusters()]
 
     def skip(self, seconds: float) -> None:
         """Move all wall clocks, without letting virtual time pass."""
@@ -67,7 +67,7 @@ class Calendar:
                 stopped_at = now
 
     def _runs(self) -> list[object]:
-        runs = (each for calls in self._calls() for each in calls.runs.items())
+        runs = (run for calls in self._calls() for run in calls.runs.items())
         return [run for job, run in runs if not job.spec.is_singleton]
 
     def _awaits_once(self) -> bool:

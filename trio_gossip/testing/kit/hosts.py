@@ -30,7 +30,8 @@ class HostNetwork(FaultyNetwork):
     def __init__(self, seed: int = 0, **options: Any) -> None:
         super().__init__(seed, **options)
         plain = attrs.asdict(self._memory._fabric, recurse=False)
-        self._routes = self._memory._fabric = Routes(**plain)
+        self._routes = Routes(**plain)
+        self._memory._fabric = self._routes
         self._names = Names()
         self._files: dict[tuple[str, Path], MemoryFile] = {}
         self._locks: list[str] = []
@@ -69,7 +70,7 @@ class HostNetwork(FaultyNetwork):
         A Kubernetes service or a Swarm service does that. The sender's own host may be chosen.
         """
         check_name(address, "host")
-        if not (owners := [self._host(each) for each in hosts]):
+        if not (owners := [self._host(owner) for owner in hosts]):
             raise ValueError("a virtual address needs at least one host")
         text = f"{address} {' '.join(owners)}"
         return self._set("virtual_address", self._routes.virtual, address, owners, text)
@@ -82,8 +83,8 @@ class HostNetwork(FaultyNetwork):
             addresses: Hosts, their second interfaces, or virtual addresses.
             delay: Seconds that each lookup takes.
         """
-        for each in (name, *addresses):
-            check_name(each, "host")
+        for given_name in (name, *addresses):
+            check_name(given_name, "host")
         if not delay >= 0:
             raise ValueError(f"delay must be seconds, 0 or more, not {delay!r}")
         self._names.records[name] = addresses, delay

@@ -32,7 +32,7 @@ def own_keys(name: str, arguments: Mapping[str, Any]) -> Mapping[str, Any]:
     A key file that does not exist is taken to exist only in production. The member then gets no
     keys, rather than invented ones, so that it can join the test's members that have none.
     """
-    keys = {each: arguments.get(each, default) for each, default in NO_KEYS.items()}
+    keys = {option: arguments.get(option, default) for option, default in NO_KEYS.items()}
     given: Any = keys["keyring"]
     if given is None:
         return keys

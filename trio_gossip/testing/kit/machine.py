@@ -104,7 +104,10 @@ class Machine:
 
     async def close(self, *, has_raised: bool) -> None:
         """End the block of ``open_member``. After an exception, the member sends no leave."""
-        (self._scope.cancel if has_raised else self._released.set)()
+        if has_raised:
+            self._scope.cancel()
+        else:
+            self._released.set()
         with trio.CancelScope(shield=True):
             await self._ended.wait()
 
@@ -126,10 +129,11 @@ class Machine:
             raise RuntimeError(f"{name} opens a second member; a simulated process has one")
         # The members that the test opens itself share its files, as they would in reality.
         store = network._file(self._host or self._name or "", arguments.get("store"))
-        process = self._process = network._new_process(self._nursery, name, self._host, store)
+        process = network._new_process(self._nursery, name, self._host, store)
+        self._process = process
         HOST_CLOCK.set(process.read_clock)
         self._has_tls = arguments.get("tls_cert") is not None
-        self._given = {each: given(each) for each in ("seed", "incarnation")}
+        self._given = {argument: given(argument) for argument in ("seed", "incarnation")}
         found = {key: value for key, value in arguments.items() if key not in _REAL_IO}
         found |= {"name": name, "store": store, **process.next_identity(**self._given)}
         process.keys = network._take_keys(name, arguments)

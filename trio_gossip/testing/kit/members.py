@@ -48,7 +48,7 @@ AGREEMENT: Final = 60.0
 POLL_SECONDS: Final = 0.05
 """Virtual seconds between polls while a member's view of another member is out of date."""
 
-_OVERRIDABLE: Final = (*(each for each in attrs.fields_dict(Config) if each != "name"), *NO_KEYS)
+_OVERRIDABLE: Final = (*(field for field in attrs.fields_dict(Config) if field != "name"), *NO_KEYS)
 """The settings that a test may override. The name is passed separately."""
 
 
@@ -209,7 +209,9 @@ class MemberNetwork(HostNetwork):
     @property
     def running(self) -> tuple[str, ...]:
         """Return the names of the running (or paused) members, in order of their first start."""
-        return tuple(each.name for each in self._processes.values() if each.cluster is not None)
+        return tuple(
+            process.name for process in self._processes.values() if process.cluster is not None
+        )
 
     def cluster_of(self, member: Place) -> Cluster:
         """Return the cluster object of a running member. Each restart creates a new object."""
@@ -236,11 +238,11 @@ class MemberNetwork(HostNetwork):
         if process.is_over:
             raise ValueError(f"the block in which {process.name!r} was started has ended")
         seeds = [
-            each.name
-            for each in self._processes.values()
-            if each.state == "running" and (each.name in process.met or process.name in each.met)
+            other.name
+            for other in self._processes.values()
+            if other.state == "running" and (other.name in process.met or process.name in other.met)
         ]
-        texts = [str(self.address(each)) for each in (seeds if join is None else _as_list(join))]
+        texts = [str(self.address(seed)) for seed in (seeds if join is None else _as_list(join))]
         where = self.address(member).port if port is None else port
         self._record("restart", "with incarnation 1" if lost_incarnation else "", process.name)
         wire = self._wire(process.name, where)
@@ -302,7 +304,9 @@ class MemberNetwork(HostNetwork):
 
     def _name(self, place: Place) -> str:
         at = (
-            each.name for each in self._processes.values() if each.cluster and each.address == place
+            process.name
+            for process in self._processes.values()
+            if process.cluster and process.address == place
         )
         return next(at, None) or super()._name(place)
 
@@ -439,7 +443,8 @@ class MemberNetwork(HostNetwork):
         process = self._new_process(nursery, name, None, store)
         made = config if isinstance(config, Config) else config(name=name)
         settings = {key: value for key, value in changes.items() if key not in NO_KEYS}
-        made = process.config = attrs.evolve(made, name=name, **settings)
+        made = attrs.evolve(made, name=name, **settings)
+        process.config = made
         process.keys = self._take_keys(name, changes)
         wire = self._wire(name, PORT_DEFAULT)
         self._register(process)

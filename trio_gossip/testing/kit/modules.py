@@ -75,8 +75,10 @@ class ProcessModules:
         copies = self._copies.get(name) or _Copies(name)
         if copies.spec is None or copies.spec.loader is None:
             raise ModuleNotFoundError(f"No module named {name!r}", name=name)
-        module = copies.by_process[CURRENT_PROCESS.get()] = module_from_spec(copies.spec)
+        module = module_from_spec(copies.spec)
+        copies.by_process[CURRENT_PROCESS.get()] = module
         if name not in self._copies:
-            self._copies[name], sys.modules[name] = copies, _stand_in(name, copies)
+            sys.modules[name] = _stand_in(name, copies)
+            self._copies[name] = copies
         copies.spec.loader.exec_module(module)
         return getattr(module, attribute)

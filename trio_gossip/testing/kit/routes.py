@@ -69,15 +69,19 @@ class Routes(Fabric):
     def route(self, host: str, address: Address) -> Address:
         """Return the endpoint address that traffic from ``host`` to ``address`` reaches."""
         if not (self.shared or self.virtual or self.interfaces):
-            return super().route(host, address)
+            return super().route(host, address)  # No host has more than one address.
         if address.host in self.virtual:
+            # Like a load balancer, a virtual address leads to any of the hosts behind it.
             address = address._replace(host=self._rng.choice(self.virtual[address.host]))
         found = super().route(host, address)
         for owner, interface in self.interfaces.items():
             if interface.address == address.host:
                 found = address._replace(host=owner if interface.is_reachable else _NOWHERE)
         if self.is_own(host, address.host):
+            # A host always reaches its own addresses, even an interface that others cannot reach.
             found = address._replace(host=host)
+        # An endpoint that is bound to one address is closed at the host's other addresses. Nothing
+        # listens on port 0.
         is_listening = self.bound.get(found, address.host) == address.host
         return found if is_listening else found._replace(port=0)
 
@@ -128,12 +132,12 @@ class Names:
         found, delay = self.records.get(address.host, ([address.host], 0.0))
         await trio.sleep(delay)
         failures = [
-            each.is_temporary
-            for each in self.outages
-            if each.name == address.host and each.host in (None, host)
+            outage.is_temporary
+            for outage in self.outages
+            if outage.name == address.host and outage.host in (None, host)
         ]
         if any(failures):
             raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
         if failures or not found:
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
-        return [address._replace(host=each) for each in found]
+        return [address._replace(host=answer) for answer in found]

@@ -47,7 +47,8 @@ class HostWire(Wire):
     """
 
     def __init__(self, name: str, network: HostNetwork, host: str, wanted: Address) -> None:
-        routes = self._routes = network._routes
+        routes = network._routes
+        self._routes = routes
         bound = _WILDCARD if wanted.is_wildcard else _literal(wanted.host)
         if not (wanted.is_wildcard or routes.is_own(host, bound)):
             text = f"cannot bind {wanted}: it is not an address of the host {host}"
@@ -56,7 +57,8 @@ class HostWire(Wire):
         super().__init__(name, inner, network.trace, network._names, is_opaque=lambda: True)
         self._network = network
         self._host = host
-        self._local = self._advertised = Address(bound, self._inner.local_address.port)
+        self._local = Address(bound, self._inner.local_address.port)
+        self._advertised = self._local
         if wanted.is_wildcard:
             self.address_for([], keep=False)
         else:

@@ -126,10 +126,8 @@ class _Offering(CoroutineProxy[Any]):
         try:
             return super().send(value)
         except (ClusterStoppedError, BaseExceptionGroup) as error:
-            if (
-                BaseExceptionGroup("", [error]).split(lambda each: each in self.kills)[1]
-                is not None
-            ):
+            _, others = BaseExceptionGroup("", [error]).split(lambda raised: raised in self.kills)
+            if others is not None:
                 raise
         raise StopIteration
 
@@ -152,14 +150,17 @@ def ending_at_kill(
     async def offer(*args: Any) -> Any:
         task = trio.lowlevel.current_task()
         coroutine: Any = task.coro
-        if gate.is_dead or _encloses(task, nursery):
+        was_dead = gate.is_dead
+        if was_dead or _encloses(task, nursery):
             return await serve(*args)
         if not isinstance(coroutine, _Offering):
-            coroutine = task.coro = cast("Any", _Offering(task))
+            coroutine = cast("Any", _Offering(task))
+            task.coro = coroutine
         try:
             return await serve(*args)
         except ClusterStoppedError as error:
-            coroutine.kills += [error] * gate.is_dead
+            if gate.is_dead:
+                coroutine.kills.append(error)
             raise
 
     return offer

@@ -92,13 +92,15 @@ def page_data(
         "about": about,
         "notes": caveats,
         "broken": sum(findings.counts.values()) if findings else 0,
-        "breaches": [[_ticks(each.time), each.text] for each in broken],
+        "breaches": [[_ticks(breach.time), breach.text] for breach in broken],
         "packets": _packets(journeys[::every], index) | {"every": every, "total": len(journeys)},
         "changes": _changes(story.changes[:CHANGES_MAX], index),
         "rumours": [_rumour(rumour, index) for rumour in story.rumours],
         "milestones": [
-            [_ticks(each.time), each.tone, index.get(each.name, -1), each.text]
-            for each in sorted([*milestones(story), *broken], key=lambda each: each.time)
+            [_ticks(milestone.time), milestone.tone, index.get(milestone.name, -1), milestone.text]
+            for milestone in sorted(
+                [*milestones(story), *broken], key=lambda milestone: milestone.time
+            )
         ],
         "load": _load(journeys, story.end),
         "shares": _shares(story.shares, story.end),

@@ -236,17 +236,25 @@ class Spread:
         right = _RIGHT_OF_RUNNING if runs else _RIGHT_OF_ENDED
         self.right += right[state] - right[before]
         if runs and state != before:
-            self.suspicions += state is State.SUSPECT
-            self.declarations += state is State.FAILED
+            if state is State.SUSPECT:
+                self.suspicions += 1
+            elif state is State.FAILED:
+                self.declarations += 1
         rumour = self._open.get(at)
         if rumour is None:
-            if state not in _ACCUSING or (not runs and state in _GONE):
+            if state not in _ACCUSING:
                 return
+            if not runs and state in _GONE:
+                return  # The rumour of the subject's end is closed, and this belief agrees with it.
             rumour = self._start_rumour(time, at, subject)
             self._count(time, at, rumour)
         else:
+            # Adjust the last point of the curve, instead of counting all members' beliefs again.
             _, suspecting, knowing, others = rumour.curve[-1]
-            suspecting += (state is State.SUSPECT) - (before == State.SUSPECT)
+            if before == State.SUSPECT:
+                suspecting -= 1
+            if state is State.SUSPECT:
+                suspecting += 1
             gone = _GONE_OF_RUNNING if runs else _GONE_OF_ENDED
             knowing += gone[state] - gone[before]
             rumour.draw(time, suspecting, knowing, others)
@@ -254,7 +262,8 @@ class Spread:
         self._close_if_resolved(at, rumour)
 
     def _add(self, name: str) -> int:
-        self._index[name] = at = len(self._index)
+        at = len(self._index)
+        self._index[name] = at
         self._up.append(False)
         for row in self._views:
             row.append(State.UNKNOWN)
@@ -279,7 +288,9 @@ class Spread:
         self.right += sign * right
 
     def _start_rumour(self, time: float, at: int, subject: str) -> Rumour:
-        rumour = self._open[at] = self._last[at] = Rumour(subject, time)
+        rumour = Rumour(subject, time)
+        self._open[at] = rumour
+        self._last[at] = rumour
         self.rumours.append(rumour)
         return rumour
 

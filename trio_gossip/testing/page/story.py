@@ -212,6 +212,7 @@ class Story:
         for time, kind, node, other, data in trace:
             self.end = time
             if kind in _ACTS and node not in self._known:
+                # The trace may have been cut, and lack the start of a member that is running.
                 self._start(time, node, "", "before the trace")
             if kind == "send":
                 self._packet(time, node, other, data)
@@ -353,12 +354,18 @@ def _fault_text(names: str, text: str) -> str:
 def breaches(findings: Findings | None, end: float) -> list[Milestone]:
     """Return a milestone per violation. Those found after the last record are shown at ``end``."""
     return [
-        Milestone(min(each.time, end), "broken", "", f"violation: {each.checker}: {each.text}")
-        for each in (findings.violations if findings else ())
+        Milestone(
+            min(violation.time, end),
+            "broken",
+            "",
+            f"violation: {violation.checker}: {violation.text}",
+        )
+        for violation in (findings.violations if findings else ())
     ]
 
 
 def _steps(rumour: Rumour) -> Iterator[Milestone]:
+    """Yield a milestone for each stage that a rumour has reached."""
     name = rumour.subject
     since = rumour.began if rumour.ended_at is None else rumour.ended_at
     wrongly = " wrongly" if rumour.is_false else ""
@@ -372,9 +379,10 @@ def _steps(rumour: Rumour) -> Iterator[Milestone]:
         yield Milestone(rumour.left_at, "left", name, f"{name} is first seen as left")
     if rumour.known_at is not None:
         what = "left" if rumour.left_at is not None else "failed"
-        after = (
-            f", {rumour.known_at - since:.2f} s after its end" if since < rumour.known_at else ""
-        )
+        # The others can know of a leave before the process ends, which leaves no delay to show.
+        after = ""
+        if since < rumour.known_at:
+            after = f", {rumour.known_at - since:.2f} s after its end"
         text = f"all others know that {name} has {what}{after}"
         yield Milestone(rumour.known_at, what, name, text)
     if rumour.refuted_at is not None:

@@ -375,8 +375,8 @@ def _check_step(
         value = getattr(step, name)
         _require(is_number(value), f"{where}: {name}", "a number", value)
     _require(isinstance(step.names, tuple), f"{where}: names", "a tuple", step.names)
-    for each in step.names:
-        _require_text(f"{where}: names", each)
+    for member in step.names:
+        _require_text(f"{where}: names", member)
     _require_text(f"{where}: kind", step.kind)
     kind = KINDS.get(step.kind)
     if kind is None:

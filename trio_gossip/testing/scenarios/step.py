@@ -242,7 +242,7 @@ class Stage:
         simulation = self.simulation
         if name in simulation.processes:
             return  # another step has already restarted the member
-        if self.addresses[name] in [each.address for each in simulation.processes.values()]:
+        if self.addresses[name] in [process.address for process in simulation.processes.values()]:
             return  # another process has taken the address
         options.setdefault("incarnation", self.kept_incarnation(name))
         simulation.start(name, address=self.addresses[name], config=self.config_of(name), **options)
@@ -418,10 +418,18 @@ def _combined(faults: LinkFaults, changes: Mapping[str, Any]) -> LinkFaults:
 
 
 def _merged(name: str, old: Any, more: Any) -> Any:
+    """Return one field of ``LinkFaults`` with a further layer applied."""
     if name == "latency":
-        return old[0] + more[0], old[1] + more[1]
-    if name == "mtu":
-        return min(old, more) if old and more else old or more
+        old_low, old_high = old
+        more_low, more_high = more
+        return old_low + more_low, old_high + more_high
     if name in ("hold", "burst_packets"):
         return max(old, more)
-    return 1.0 - (1.0 - old) * (1.0 - more) if old and more else old or more
+    # In the remaining fields, zero means that the fault is off, so the other value applies.
+    if not old:
+        return more
+    if not more:
+        return old
+    if name == "mtu":
+        return min(old, more)
+    return 1.0 - (1.0 - old) * (1.0 - more)

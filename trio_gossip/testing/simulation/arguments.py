@@ -142,7 +142,7 @@ def check_call(
     if types is None:
         raise ValueError(f"{by}() accepts {', '.join(known)}; not {shown(call)}")
     if len(arguments) != len(types):
-        wanted = f" ({', '.join(each.__name__ for each in types)})" if types else ""
+        wanted = f" ({', '.join(kind.__name__ for kind in types)})" if types else ""
         count = f"{len(types)} argument{'' if len(types) == 1 else 's'}"
         raise TypeError(f"{call} takes {count}{wanted}, not {len(arguments)}")
     for argument, wanted_type in zip(arguments, types, strict=True):

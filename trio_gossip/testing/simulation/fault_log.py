@@ -110,6 +110,11 @@ def _severed(pairs: list[tuple[str, str]], names: list[str]) -> dict[str, str]:
 
 
 def _is_mild(faults: LinkFaults) -> bool:
+    """Return whether links with these faults count as healthy, so that no guarantee is relaxed.
+
+    A little loss and latency are normal. Bursts, damaged packets, an MTU and faults of streams
+    count at any rate.
+    """
     return (
         faults.loss <= LOSS_MILD
         and faults.latency[1] <= LATENCY_MILD

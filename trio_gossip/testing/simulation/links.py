@@ -55,7 +55,7 @@ def _items(value: object) -> tuple[object, ...]:
 
 def _latency(_: object, __: object, value: object) -> None:
     pair = _items(value)
-    numbers = [each for each in pair if isinstance(each, (int, float)) and is_finite(each)]
+    numbers = [bound for bound in pair if isinstance(bound, (int, float)) and is_finite(bound)]
     if len(pair) == len(numbers) == 2 and 0.0 <= numbers[0] <= numbers[1] <= LATENCY_LONGEST:
         return
     raise ValueError(
@@ -227,11 +227,13 @@ class Links:
         """Return the arrival time and bytes of each copy of a packet, or why it was lost."""
         rng = self._rng
         if self._plain:
+            # A fast path for the usual network, which has only latency.
             low, high = self.faults.latency
             return [(now + low + (high - low) * rng.random(), data)]
         if self.is_cut(source, target):
             return self._lost("cut")
         faults = self.between(source, target)
+        # A fault that is off draws no random number, so it leaves the run of a seed unchanged.
         if faults.mtu and len(data) > faults.mtu:
             return self._lost("mtu")
         if faults.burst and self._in_burst(source, target, faults):

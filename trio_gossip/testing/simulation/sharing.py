@@ -168,7 +168,8 @@ class SharedTable(Membership):
         name = entry.member.name
         own = self._entries.get(name)
         if own is None:
-            own = self._entries[name] = Entry(entry.member, entry.proven, entry.changed_at)
+            own = Entry(entry.member, entry.proven, entry.changed_at)
+            self._entries[name] = own
         return own
 
     def _take_address(self, member: Member) -> None:
@@ -202,7 +203,9 @@ class SharedTable(Membership):
             last = self._slots - 1
             other = int(rng.random() * (last + 1))
             self._swaps[last] = last
-            self._swaps[other], self._swaps[last] = last, self._slot_at(other)
+            displaced = self._slot_at(other)
+            self._swaps[other] = last
+            self._swaps[last] = displaced
 
     def _displace(self, entry: Entry) -> None:
         name = entry.member.name
@@ -215,7 +218,8 @@ class SharedTable(Membership):
     def _begin_round(self, rng: random.Random) -> None:
         """Draw a new probe order. ``step`` is coprime to ``size``, so every slot is visited."""
         self._walk = 0
-        self._size = size = self._slots
+        size = self._slots
+        self._size = size
         self._swaps.clear()
         self._start = int(rng.random() * size)
         self._step = 1 + int(rng.random() * size)
@@ -255,15 +259,19 @@ class SharedTable(Membership):
         chosen: list[Entry] = []
         if count <= 0:
             return chosen
-        few = size < 3 * count
+        # A small table is searched completely, and a large one with up to three draws per slot.
+        is_small = size < 3 * count
         draws = (int(rng.random() * size) for _ in range(3 * size))
-        for slot in rng.sample(range(size), size) if few else draws:
-            entry = self._row_in(slot)
+        slots = rng.sample(range(size), size) if is_small else draws
+        for slot in slots:
+            entry = self._row_in(slot)  # None in the slot of a reaped member
             if entry is not None and entry not in chosen and wanted(entry):
                 chosen.append(entry)
                 if len(chosen) == count:
                     break
-        if not chosen and not few:
+        if not chosen and not is_small:
+            # The draws may all have missed, but callers take an empty result to mean that no entry
+            # is wanted.
             rows = (self._row_in(slot) for slot in range(size))
             rest = [entry for entry in rows if entry is not None and wanted(entry)]
             return rng.sample(rest, min(count, len(rest)))

@@ -524,7 +524,7 @@ class Simulation:
 
     def agree(self) -> bool:
         """Return whether all running processes have identical views of exactly those processes."""
-        if any(each.engine.active != len(self.processes) for each in self.processes.values()):
+        if any(process.engine.active != len(self.processes) for process in self.processes.values()):
             return False  # the common case, so keep it cheap: this is called after every step
         running = set(self.processes)
         views: set[frozenset[object]] = set()

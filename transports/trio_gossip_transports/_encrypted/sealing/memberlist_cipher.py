@@ -68,7 +68,8 @@ class MemberlistCipher:
         self._read_keyring()
 
     def _read_keyring(self) -> KeyringSnapshot:
-        ring = self._ring = self._keyring.snapshot
+        ring = self._keyring.snapshot
+        self._ring = ring
         self._ciphers = [AESGCM(key.secret) for key in ring.keys]
         return ring
 

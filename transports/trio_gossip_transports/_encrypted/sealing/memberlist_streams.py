@@ -189,6 +189,7 @@ class MemberlistStreamSealer:
         if not buffer:
             return None
         if buffer[0] != FRAME:
+            # Only a stream that is plain from its start may be accepted as plain.
             if self._accepts_plain and self._awaits_first_byte:
                 raise PlainStreamError(bytes(buffer))
             raise self._failed("sent no frame" if self.ready else "does not seal its streams")
@@ -197,6 +198,7 @@ class MemberlistStreamSealer:
             return None
         head = bytes(buffer[:_HEAD_BYTES])
         size = int.from_bytes(head[1:], "big")
+        # Check the length before awaiting the body, because the peer is not authenticated yet.
         if not SEALED_BYTES < size <= SEALED_BYTES + FRAME_BYTES_MAX + BLOCK_BYTES:
             raise self._failed("announced a frame of an impossible length")
         if len(buffer) < _HEAD_BYTES + size:

@@ -140,7 +140,8 @@ class NativeSealer:
 
     def _read_keyring(self) -> None:
         """Derive ciphers from the current keyring, so that removed keys stop working."""
-        ring = self._ring = self._keyring.snapshot
+        ring = self._keyring.snapshot
+        self._ring = ring
         self._cipher = AESGCM(ring.primary.derive(b"packet" + self._boot))
         self._data_head = bytes((DATA,)) + ring.primary.id
         self._tail = self._boot + self._label
@@ -194,7 +195,11 @@ class NativeSealer:
     # -- decryption ---------------------------------------------------------------------
 
     def open(self, data: bytes, source: Address, now: float) -> Opened:
-        """Decrypt a datagram, with any replies in ``outgoing``. Never raises for bad input."""
+        """Decrypt a datagram, with any replies in ``outgoing``. Never raises for bad input.
+
+        This runs for every packet, so it slices the header with literals: the type at 0, the key ID
+        at 1:5, the token at 5:13 and the counter at 13:19.
+        """
         if self._keyring.snapshot is not self._ring or self._counter >= COUNTER_MAX:
             self._renew()
         if len(data) < OVERHEAD or data[0] != DATA:
@@ -203,6 +208,7 @@ class NativeSealer:
         sender = self._proven.get(token)
         is_newcomer = False
         if sender is None:
+            # A newcomer was issued this token, and proves its session with its first packet.
             sender = self._senders.newcomer(token)
             if sender is None:
                 return self._unknown_token(data, source, now)
@@ -220,6 +226,7 @@ class NativeSealer:
         except InvalidTag:
             self.counts["forged"] += 1
             return _NOTHING
+        # Only an authentic packet moves the window, or a forged counter could block real packets.
         sender.window.admit(counter)
         if is_newcomer:
             return Opened([plain], self._prove(token, source, now))
@@ -248,8 +255,10 @@ class NativeSealer:
         kind = data[0] if data else 0
         if kind == NOTICE and len(data) == NOTICE_BYTES:
             return self._handle_notice(data)
+        # HELLO, WELCOME and RESET each have a budget, and all have the same size.
         if kind not in self._budgets or len(data) != OVERHEAD + BODY_BYTES:
             return self._unsealed(data, source, now)
+        # The cheap checks and the rate limit come before any cryptography.
         if self._drop_early(kind, data):
             return _NOTHING
         if not self._budgets[kind].try_acquire(now):
@@ -263,11 +272,14 @@ class NativeSealer:
                 _NO_NONCE + data[13:19], data[19:], data[:19] + self._label
             )
         except InvalidTag:
+            # The key ID is ours, so unless the packet is forged, the sender has another label.
             self.counts["handshake_forged"] += 1
             return self._notice(_OTHER_LABEL, data[1:5], source, now, Trouble.OTHER_LABEL)
         if kind == HELLO:
             return self._handle_hello(data, key, body, source)
-        return self._handle_welcome(body, now) if kind == WELCOME else self._handle_reset(body, now)
+        if kind == WELCOME:
+            return self._handle_welcome(body, now)
+        return self._handle_reset(body, now)
 
     def _drop_early(self, kind: int, data: bytes) -> bool:
         """Count and return True if a handshake message can be dropped without decrypting it."""
@@ -277,7 +289,9 @@ class NativeSealer:
                 return False
             self.counts["replayed"] += 1
             return True
-        if self._receivers.is_waiting if kind == WELCOME else self._tokens:
+        # A WELCOME answers one of our HELLOs, and a RESET revokes one of our tokens.
+        is_expected = self._receivers.is_waiting if kind == WELCOME else bool(self._tokens)
+        if is_expected:
             return False
         self.counts["unasked"] += 1
         return True
@@ -333,7 +347,7 @@ class NativeSealer:
             return _NOTHING
         self.counts["reset"] += 1
         # If the receiver has restarted, the token is invalid at all of its addresses.
-        return Opened([], [each for to in addresses for each in self._send_hello(to, now)])
+        return Opened([], [hello for to in addresses for hello in self._send_hello(to, now)])
 
     # -- configuration mismatches -------------------------------------------------------
 

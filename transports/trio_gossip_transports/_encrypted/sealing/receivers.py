@@ -96,7 +96,8 @@ class Receivers:
     def _pending(self, address: Address) -> Waiting:
         waiting = self._waiting.get(address)
         if waiting is None:
-            waiting = self._waiting[address] = Waiting(self._entropy(NONCE_BYTES))
+            waiting = Waiting(self._entropy(NONCE_BYTES))
+            self._waiting[address] = waiting
             self._nonces[waiting.nonce] = address
             if len(self._waiting) > WAITING_ADDRESSES_MAX:
                 _, given_up = self._waiting.popitem(last=False)

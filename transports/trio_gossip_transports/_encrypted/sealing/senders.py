@@ -69,7 +69,8 @@ class Senders:
     def admit(self, token: bytes, boot: bytes, label: bytes) -> Sender:
         """Add a sender as a newcomer, and return its session."""
         sender = Sender(token, boot + label)
-        self._newcomers[token] = self._by_boot[boot] = sender
+        self._newcomers[token] = sender
+        self._by_boot[boot] = sender
         self._counts["senders_admitted"] += 1
         if len(self._newcomers) > NEWCOMERS_MAX:
             self._forget(self._newcomers.popitem(last=False)[1], "newcomers_forgotten")

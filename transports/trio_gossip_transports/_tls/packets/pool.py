@@ -270,7 +270,8 @@ class PacketPool:
                     return
                 self._opened += 1
                 link.failures = 0
-                began = link.opened = trio.current_time()
+                began = trio.current_time()
+                link.opened = began
                 link.names = stream.peer_names
                 link.put_first(self._hello)
                 end = await self._transfer(link, stream, FrameReader(), [], 0.0)

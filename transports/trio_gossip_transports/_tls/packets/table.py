@@ -65,7 +65,7 @@ class LinkTable:
     def add_accepted(self, link: PacketLink) -> None:
         """Add an accepted link. The peer's host is known, but not yet its listening port."""
         host = link.address.host
-        if sum(each.address.host == host for each in self._accepted) >= ACCEPTED_PER_HOST_MAX:
+        if sum(link.address.host == host for link in self._accepted) >= ACCEPTED_PER_HOST_MAX:
             self._evict(self._accepted, host)
         elif len(self._accepted) >= ACCEPTED_MAX:
             self._evict(self._accepted)
@@ -77,8 +77,10 @@ class LinkTable:
         The peer is evidently up again, so any links to that address that are in backoff are
         removed.
         """
-        for each in [each for each in self._at.get(address, {}) if each.backoff_until is not None]:
-            self.forget(each)
+        at_address = self._at.get(address, {})
+        backing_off = [other for other in at_address if other.backoff_until is not None]
+        for other in backing_off:
+            self.forget(other)
         link.address = address
         self._at.setdefault(address, {})[link] = None
 

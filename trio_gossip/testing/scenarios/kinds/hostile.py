@@ -372,7 +372,7 @@ def _hearsay(stage: Stage, victim: Process, rng: random.Random) -> None:
     # Prefer entries that are not alive: they are rare, and the rules differ most for them.
     odd = [entry for entry in others if entry.state is not MemberState.ALIVE]
     entry = rng.choice(odd if odd and rng.random() < 0.7 else others)
-    accuser = rng.choice([each for each in active if each is not entry])
+    accuser = rng.choice([other for other in active if other is not entry])
     stage.simulation.inject(victim.name, pack(_claim(rng, entry, accuser)), accuser.address)
 
 

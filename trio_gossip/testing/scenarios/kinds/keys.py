@@ -85,9 +85,9 @@ def _run_rotation(stage: Stage, name: str, secret: bytes, pause: float) -> Itera
         if done == "install":
             operations = [("use", new)]
         elif done == "use":
-            found = {each for answer in report.answers.values() for each in answer.keys}
+            found = {key_id for answer in report.answers.values() for key_id in answer.keys}
             old = sorted(found - {new.hex()})
-            operations = [("remove", bytes.fromhex(each)) for each in old]
+            operations = [("remove", bytes.fromhex(key_id)) for key_id in old]
         if operations:
             yield pause
     _sealing(stage).hand_out([secret])
@@ -101,8 +101,8 @@ def _operator(stage: Stage, name: str, known: set[str]) -> Process | None:
     declare it failed. So return None if every candidate's table lacks a member that is not excused.
     """
     covers = stage.simulation.excuses.covers
-    for each in filter(stage.is_present, (name, *stage.staying())):
-        process = stage.running(each)
+    for candidate in filter(stage.is_present, (name, *stage.staying())):
+        process = stage.running(candidate)
         counted = process.active_names()
         misses_nobody = all(other in counted or covers(other) for other in stage.staying())
         if _seal_of(process).key_ids[0] in known and misses_nobody:

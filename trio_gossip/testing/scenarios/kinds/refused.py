@@ -132,8 +132,10 @@ def _fake_records(rng: random.Random, count: int) -> list[Record]:
     """Return alive records for ``count`` members that never existed."""
     first = rng.getrandbits(32)
     return [
-        Record(f"ghost{first + each}", Address(f"ghost{first + each}", 7946), b"", _VERSIONS, 1, 0)
-        for each in range(count)
+        Record(
+            f"ghost{first + offset}", Address(f"ghost{first + offset}", 7946), b"", _VERSIONS, 1, 0
+        )
+        for offset in range(count)
     ]
 
 
