@@ -9,7 +9,7 @@ from trio_gossip.engine._detector.lifelines import Lifelines
 from trio_gossip.engine._detector.scheduler import ProbeScheduler
 from trio_gossip.engine._detector.suspicion import GradedSuspicion
 from trio_gossip.engine._detector.tracker import SuspicionTracker
-from trio_gossip.engine._turn.health import Guard
+from trio_gossip.engine._turn.health import LocalFaultGuard
 
 # -- probe loops, stages and intermediaries ---------------------------------------------
 
@@ -72,7 +72,7 @@ def final_ping_is_skipped(patch):
 @mutant("slip: the guard counts and nobody asks it")
 def isolated_member_declares_peers_failed(patch):
     """Let an isolated member declare all of its peers failed."""
-    patch.returns(Guard, "isolated", False)
+    patch.returns(LocalFaultGuard, "isolated", False)
 
 
 @mutant("slip: the quiet time is zero")

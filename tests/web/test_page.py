@@ -333,7 +333,7 @@ async def test_the_page_shows_left_members_tag_filters_and_isolation(browser, mo
                 "find('group').value = 'zone'; find('group').dispatchEvent(new Event('change'))"
             )
             await shown("zone=x: 2 of 2 active", "#rows")
-            monkeypatch.setattr("trio_gossip.engine._turn.health.Guard.isolated", True)
+            monkeypatch.setattr("trio_gossip.engine._turn.health.LocalFaultGuard.isolated", True)
             members[0]._driver.publish(ContactLost())
             await shown("is cut off: no member responds", "#trouble")
             await shown("cut off", "#link")

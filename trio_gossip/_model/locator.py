@@ -32,7 +32,7 @@ class ServiceRecord(NamedTuple):
     address: Address
 
 
-class Queries(Protocol):
+class QuerySocket(Protocol):
     """A datagram socket for queries to one host. It is separate, so that the errors from closed
     ports do not reach the failure detector.
     """
@@ -83,7 +83,7 @@ class Locator(Protocol):
         """Respond to queries and discard all other datagrams, until cancelled."""
         ...
 
-    def open_queries(self, host: str) -> AbstractContextManager[Queries]:
+    def open_queries(self, host: str) -> AbstractContextManager[QuerySocket]:
         """Open a socket for queries to an IP address.
 
         Raises:

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
     from trio_gossip._model.events import Event
     from trio_gossip.testing.checkers.base import Checker
-    from trio_gossip.testing.scenarios.kind import Kind, Span
+    from trio_gossip.testing.scenarios.kind import ClosedInterval, StepKind
     from trio_gossip.testing.simulation.process import Process
     from trio_gossip.testing.simulation.simulation import Simulation
 
@@ -217,7 +217,7 @@ class _Forwarder(Observer):
         self._machine.member_ended(process)
 
 
-def _names_of(kind: Kind, members: list[int], names: tuple[str, ...]) -> tuple[str, ...]:
+def _names_of(kind: StepKind, members: list[int], names: tuple[str, ...]) -> tuple[str, ...]:
     """Pick the distinct members that a step needs, by indexes that shrink towards the first."""
     least, most = kind.names
     chosen = dict.fromkeys(names[number % len(names)] for number in members[:most])
@@ -228,5 +228,5 @@ def _names_of(kind: Kind, members: list[int], names: tuple[str, ...]) -> tuple[s
     return tuple(chosen)
 
 
-def _within(span: Span, share: float) -> float:
+def _within(span: ClosedInterval, share: float) -> float:
     return round(span.low + (span.high - span.low) * share, 3)

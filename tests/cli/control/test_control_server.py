@@ -27,7 +27,7 @@ from trio_gossip._control.server import (
     RequestError,
 )
 from trio_gossip._control.wire import DONE, ERROR, ROW, VERSION, pack
-from trio_gossip.cli.control.client import Response
+from trio_gossip.cli.control.client import ControlResponse
 
 pytestmark = pytest.mark.sockets
 
@@ -39,7 +39,7 @@ def path(tmp_path):
 
 async def test_a_request_is_answered(path):
     async with serving(path) as server:
-        assert await send_request(path, "keys", "list", 7, True) == Response(
+        assert await send_request(path, "keys", "list", 7, True) == ControlResponse(
             (["keys", "list", 7, True],)
         )
         assert server.statistics.control_requests == 1
@@ -88,7 +88,7 @@ async def test_a_refused_request_has_its_rows_and_its_reason(path):
         raise RequestError("it cannot be done", [("b", 1)])
 
     async with serving(path, refuse):
-        assert await send_request(path, "keys") == Response((["b", 1],), "it cannot be done")
+        assert await send_request(path, "keys") == ControlResponse((["b", 1],), "it cannot be done")
 
 
 async def test_a_handler_exception_is_logged_and_the_server_keeps_running(path, caplog):

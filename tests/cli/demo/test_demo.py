@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 import trio
 
-from trio_gossip.cli.demo.demo import HOLD_SECONDS, LIMITS, Demo, InOrder
-from trio_gossip.cli.demo.phases import ENDED, NOTE, Detection, Return, Seen
-from trio_gossip.cli.demo.report import JsonReport, Report, TextReport
+from trio_gossip.cli.demo.demo import HOLD_SECONDS, LIMITS, Demo, EventReorderBuffer
+from trio_gossip.cli.demo.phases import ENDED, NOTE, AgentEvent, Detection, Return
+from trio_gossip.cli.demo.report import DemoReport, JsonReport, TextReport
 
 NAMES = ["node-1", "node-2", "node-3"]
 VICTIM, LEAVER = "node-2", "node-3"
@@ -32,8 +32,8 @@ class Printed:
 class FakeAgents:
     """Fake agents with realistic output, in which a test can suppress or add lines."""
 
-    def __init__(self, suppress: Callable[[Seen], bool] = lambda _: False) -> None:
-        self.lines = InOrder()
+    def __init__(self, suppress: Callable[[AgentEvent], bool] = lambda _: False) -> None:
+        self.lines = EventReorderBuffer()
         self._suppress = suppress
         self._lives = dict.fromkeys(NAMES, 0)
         self.calls: list[tuple[str, str]] = []
@@ -44,7 +44,7 @@ class FakeAgents:
             address = f"127.0.0.1:{7000 + life}"
             fields["member"] = {"name": subject, "incarnation": life, "address": address}
         record = {"event": event, **fields}
-        if not self._suppress(Seen(observer, trio.current_time(), record)):
+        if not self._suppress(AgentEvent(observer, trio.current_time(), record)):
             self.lines.add(observer, record)
 
     async def start(self, name: str, seeds=()) -> None:
@@ -77,7 +77,7 @@ class FakeAgents:
         self.emit(name, ENDED, code=0)
 
 
-async def perform(agents: FakeAgents, report_class: type[Report] = JsonReport) -> list[str]:
+async def perform(agents: FakeAgents, report_class: type[DemoReport] = JsonReport) -> list[str]:
     """Run the demo to completion, and return its output lines."""
     printed = Printed()
     report = report_class(printed, trio.current_time)
@@ -98,7 +98,7 @@ async def steps(agents: FakeAgents) -> dict[str, list[Any]]:
 def line(observer: str, event: str, subject: str | None = None, life: int | None = None):
     """Return a predicate that matches one line of the fake agents' output."""
 
-    def matches(seen: Seen) -> bool:
+    def matches(seen: AgentEvent) -> bool:
         return (
             seen.observer == observer
             and seen.kind == event
@@ -211,14 +211,14 @@ async def test_an_agent_that_ends_by_itself_fails_the_demo_at_once(autojump_cloc
 def test_an_event_of_the_old_incarnation_does_not_count_as_a_rejoin():
     phase = Return("b", ["a"], incarnation=5)
     old = {"event": "member_joined", "member": {"name": "b", "incarnation": 5}}
-    assert phase.handle(Seen("a", 1.0, old)) is None
+    assert phase.handle(AgentEvent("a", 1.0, old)) is None
     assert "a sees b rejoin" in phase.missing
 
 
 def test_events_printed_by_the_killed_process_are_ignored():
     phase = Detection("b", ["a", "c"])
     event = {"event": "member_failed", "member": {"name": "b"}, "accusers": ["b", "x"]}
-    phase.handle(Seen("b", 1.0, event))
+    phase.handle(AgentEvent("b", 1.0, event))
     assert phase.known == {}
     assert phase.probed == {}
 
@@ -320,7 +320,7 @@ async def test_lines_are_shown_in_timestamp_order(autojump_clock):
 @pytest.fixture
 async def lines(monkeypatch):
     monkeypatch.setattr("time.time", lambda: 1000.0)
-    return InOrder()
+    return EventReorderBuffer()
 
 
 async def test_an_earlier_event_that_arrives_late_is_delivered_first(autojump_clock, lines):

@@ -16,13 +16,13 @@ from tests.cli.processes import environment, run, run_to_end
 from trio_gossip._model.events import MemberFailed, MemberJoined, MemberSuspected
 from trio_gossip.cli.simulate import command as module
 from trio_gossip.cli.simulate.report import summarize_plan
-from trio_gossip.cli.simulate.run import Plan, Scene
+from trio_gossip.cli.simulate.run import RunPlan, Scene
 from trio_gossip.testing import Trace
-from trio_gossip.testing.page.spread import State
+from trio_gossip.testing.page.spread import BeliefState
 
 SMALL = ("--nodes", "6", "--kill", "2", "--loss", "0.05", "--seed", "7")
 SAMPLE = "simulate --nodes 100 --kill 3 --loss 0.05 --seed 7 --html out.html"
-PLAN = Plan(nodes=12, kill=3, loss=0.1, seed=11, profile="lan", seconds=300.0)
+PLAN = RunPlan(nodes=12, kill=3, loss=0.1, seed=11, profile="lan", seconds=300.0)
 
 
 simulate = partial(run, "simulate")
@@ -96,7 +96,7 @@ def test_reported_figures_match_the_delivered_events():
         assert survivors <= set(notified_at)
         assert death.known_at == max(notified_at.values()), "members killed later must count too"
         for name in survivors:
-            assert scene.watch.spread.view(name, death.subject) is State.FAILED
+            assert scene.watch.spread.view(name, death.subject) is BeliefState.FAILED
     # The run ends some quiet seconds after the last member has learned of the failures.
     assert outcome.seconds >= max(death.known_at for death in outcome.deaths) + 5.0
     joins = [time for time, _, event in events if isinstance(event, MemberJoined)]

@@ -17,7 +17,7 @@ from trio_gossip._model.config.settings import Config
 from trio_gossip.codec.messages import Ack, Broadcast, Dead, Ping, Suspect
 from trio_gossip.engine._detector.probe_round import ProbeRound
 from trio_gossip.engine._queue.pace import pace_for
-from trio_gossip.engine._turn.health import LOSSY, WEIGHT, Guard, Losses
+from trio_gossip.engine._turn.health import LOSSY, WEIGHT, LocalFaultGuard, LossEstimate
 from trio_gossip.engine._turn.rtt import RoundTrips
 from trio_gossip.testing import Simulation
 
@@ -94,7 +94,7 @@ def test_reaping_a_member_drops_its_round_trip_estimate():
 
 
 def test_consecutive_silent_rounds_mark_the_member_isolated():
-    guard = Guard(Config.lan(name="me", isolate_after=3))
+    guard = LocalFaultGuard(Config.lan(name="me", isolate_after=3))
     for at in (1.0, 2.0):
         guard.silent(at)
         assert not guard.isolated
@@ -110,7 +110,7 @@ def test_consecutive_silent_rounds_mark_the_member_isolated():
 
 
 def test_a_stall_delays_verdicts_by_its_duration_within_bounds():
-    guard = Guard(Config.lan(name="me"))
+    guard = LocalFaultGuard(Config.lan(name="me"))
     for seconds, until in ((0.2, -1.0), (0.21, 10.3), (0.5, 10.5), (0.8, 10.8), (60.0, 11.0)):
         guard.hold = -1.0
         guard.stalled(seconds, 10.0)
@@ -218,7 +218,7 @@ def test_a_late_ack_raises_only_the_timeout_of_its_sender():
 
 
 def test_the_loss_rate_is_a_moving_average():
-    losses = Losses()
+    losses = LossEstimate()
     assert losses.share == 0.0
     losses.record(lost=True)
     assert losses.share == WEIGHT
@@ -230,7 +230,7 @@ def test_the_loss_rate_is_a_moving_average():
 
 
 def test_two_lost_probes_do_not_mark_the_network_lossy():
-    losses = Losses()
+    losses = LossEstimate()
     assert not losses.record(lost=True)
     assert not losses.record(lost=True)
     assert not losses.is_lossy

@@ -17,7 +17,7 @@ from trio_gossip.engine._detector.suspicion import (
     CONFIRMATIONS,
     SPARE_ACCUSERS,
     GradedSuspicion,
-    Stage,
+    SuspicionStage,
     classify,
 )
 
@@ -230,11 +230,11 @@ def test_an_accusation_with_the_longest_names_fits_the_smallest_packet():
 
 def test_the_steps_list_only_the_stages_that_were_reached():
     made = suspicion(SILENT, started=10.0, received=12.0)
-    made.stage = Stage.PRIVATE
+    made.stage = SuspicionStage.PRIVATE
     assert made.grounds(13.0).steps == (("suspected", 3.0),)
     made.probed = 9.0
     assert made.grounds(13.0).steps == (("probed", 4.0), ("suspected", 3.0))
-    made.stage = Stage.FINAL_PING
+    made.stage = SuspicionStage.FINAL_PING
     made.final = 12.5
     steps = made.grounds(13.0).steps
     assert steps == (("probed", 4.0), ("suspected", 3.0), ("told", 1.0), ("final_ping", 0.5))

@@ -36,7 +36,7 @@ from trio_gossip._model.events import (
 from trio_gossip._model.failures import DialFailure
 from trio_gossip._model.members import MemberState
 from trio_gossip.codec.messages import Alive, Dead, Ping, StreamAck, Suspect
-from trio_gossip.engine._detector.suspicion import Stage
+from trio_gossip.engine._detector.suspicion import SuspicionStage
 
 # -- the timeout ------------------------------------------------------------------------
 
@@ -173,10 +173,10 @@ def test_stalled_evidence_extends_the_timeout_from_the_original_start():
 def test_stalled_evidence_extends_the_timeout_during_the_final_ping():
     bench = accusing()
     started = suspicion_of(bench, "x").started
-    while suspicion_of(bench, "x").stage is Stage.PUBLIC:
+    while suspicion_of(bench, "x").stage is SuspicionStage.PUBLIC:
         bench.wait(0.05)
     bench.receive("b", accuse("x", "b", evidence=STALLED))
-    assert suspicion_of(bench, "x").stage is Stage.PUBLIC
+    assert suspicion_of(bench, "x").stage is SuspicionStage.PUBLIC
     fails_after(bench)
     assert bench.now == pytest.approx(started + 10.0, abs=0.001)
 
@@ -245,7 +245,7 @@ def test_a_stream_ack_during_the_final_ping_extends_the_suspicion():
     bench = accusing()
     bench.wait(3.6)
     exchange = stream_connects(bench, "x")
-    while suspicion_of(bench, "x").stage is Stage.PUBLIC:
+    while suspicion_of(bench, "x").stage is SuspicionStage.PUBLIC:
         bench.wait(0.02)
     (stream_ping,) = bench.frames_sent(exchange)
     bench.frames(exchange, StreamAck(stream_ping.sequence))
@@ -278,7 +278,7 @@ def test_an_ack_to_the_final_ping_restarts_the_timeout():
 
 def test_a_refutation_between_the_final_ping_and_the_verdict_is_in_time():
     bench = accusing()
-    while suspicion_of(bench, "x").stage is Stage.PUBLIC:
+    while suspicion_of(bench, "x").stage is SuspicionStage.PUBLIC:
         bench.wait(0.05)
     bench.receive("x", alive("x", 2))
     (event,) = bench.seen(MemberRecovered)
@@ -294,7 +294,7 @@ def test_a_refutation_between_the_final_ping_and_the_verdict_is_in_time():
 def test_a_local_stall_delays_verdicts():
     for stall, hold in ((0.25, 0.3), (0.7, 0.7), (5.0, 1.0)):
         bench = accusing()
-        while suspicion_of(bench, "x").stage is Stage.PUBLIC:
+        while suspicion_of(bench, "x").stage is SuspicionStage.PUBLIC:
             bench.wait(0.05)
         bench.now = bench.engine.next_deadline + stall
         bench.do("handle_timeout")

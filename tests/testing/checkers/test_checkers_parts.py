@@ -25,7 +25,7 @@ from trio_gossip.testing.checkers.base import Findings, Violation
 from trio_gossip.testing.checkers.catalogue import attach
 from trio_gossip.testing.checkers.convergence import parts_of
 from trio_gossip.testing.checkers.detection import NoFalseFailure
-from trio_gossip.testing.checkers.expected import Pace
+from trio_gossip.testing.checkers.expected import ProbePace
 from trio_gossip.testing.checkers.incarnations import Ledger
 from trio_gossip.testing.checkers.inside import (
     carries_updates,
@@ -108,7 +108,7 @@ def test_a_paused_process_has_no_probe_intervals():
     simulation.start("b")
     simulation.join("a", "b")
     simulation.run(5.0)
-    pace = Pace()
+    pace = ProbePace()
     pace.step(simulation)
     simulation.pause("a")
     simulation.run(20.0)

@@ -9,7 +9,7 @@ from trio_gossip._model.events import Reason
 from trio_gossip._model.members import VERSIONS_DEFAULT
 from trio_gossip.codec.messages import Alive
 from trio_gossip.engine._claims import revival
-from trio_gossip.engine._claims.origin import Origin
+from trio_gossip.engine._claims.origin import ClaimOrigin
 from trio_gossip.testing import Findings, Observer, Process, Simulation, attach
 from trio_gossip.testing.checkers.detection import RETURN_PINGS, ProbeRate
 
@@ -45,7 +45,7 @@ def run_with_absent_members() -> tuple[Findings, int]:
     simulation.observe(recorder)
     for number, address in enumerate(absent):
         claim = Alive(1, f"ghost{number}", address, b"", VERSIONS_DEFAULT)
-        process.engine._components.revival.verify(claim, None, Origin(Reason.SYNCED, peer="b"))
+        process.engine._components.revival.verify(claim, None, ClaimOrigin(Reason.SYNCED, peer="b"))
     simulation.run(20.0)
     assert len(process.engine.members()) == 2, "a member that never acks must not be added"
     return findings, sum(address in absent for address in recorder.addresses)

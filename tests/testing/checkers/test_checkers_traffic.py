@@ -11,10 +11,10 @@ from trio_gossip.codec.messages import MessageAck
 from trio_gossip.engine._anti_entropy.rejoin import Rejoin
 from trio_gossip.engine._claims.rules import Claims
 from trio_gossip.engine._context import Context
-from trio_gossip.engine._detector.lifeguard import Prober
+from trio_gossip.engine._detector.lifeguard import LifeguardProber
 from trio_gossip.engine._detector.responder import PingResponder
 from trio_gossip.engine._gossip import Gossiper
-from trio_gossip.engine._messaging.messages import Messaging, Receiver
+from trio_gossip.engine._messaging.messages import Messaging, ReceivingSession
 from trio_gossip.engine._messaging.sequence import DuplicateFilter
 from trio_gossip.engine._queue.lanes import Lane
 
@@ -32,7 +32,7 @@ def too_many_probes(monkeypatch):
         context = prober._context
         context.timers.set(("probe_tick", 0), context.now + context.config.probe_interval / 3)
 
-    patch(monkeypatch, Prober, "tick", after(sooner))
+    patch(monkeypatch, LifeguardProber, "tick", after(sooner))
     return "form work"
 
 
@@ -42,7 +42,7 @@ def too_few_probes(monkeypatch):
         context = prober._context
         context.timers.set(("probe_tick", 0), context.now + 9 * context.config.probe_interval)
 
-    patch(monkeypatch, Prober, "tick", after(later))
+    patch(monkeypatch, LifeguardProber, "tick", after(later))
     return "form work"
 
 
@@ -127,7 +127,7 @@ def acknowledged_and_not_delivered(monkeypatch):
             self._streams.send(exchange, MessageAck())
             self._streams.close(exchange)
 
-    monkeypatch.setattr(Receiver, "_deliver_if_complete", ack_only)
+    monkeypatch.setattr(ReceivingSession, "_deliver_if_complete", ack_only)
     return "form work"
 
 

@@ -9,7 +9,7 @@ import trio
 
 from trio_gossip import Address
 from trio_gossip.testing import Fault, GossipNetwork
-from trio_gossip.testing.kit.faults import EVERYWHERE, Links
+from trio_gossip.testing.kit.faults import EVERYWHERE, LayeredLinks
 from trio_gossip_transports import MemoryNetwork
 from trio_gossip_transports._memory.links import Faults
 
@@ -281,7 +281,7 @@ def test_links_makes_no_redundant_calls_to_the_network() -> None:
         def mend(self, *pair):
             calls.append(pair)
 
-    links = Links(RecordingNetwork(), Faults())
+    links = LayeredLinks(RecordingNetwork(), Faults())
     for name in "abc":
         links.add_host(name)
         links.add_host(name)

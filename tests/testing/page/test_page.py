@@ -16,7 +16,7 @@ from trio_gossip.testing.checkers.base import Findings, Violation
 from trio_gossip.testing.page import document as data_module
 from trio_gossip.testing.page import make_page
 from trio_gossip.testing.page.document import NODES_MAX, page_data
-from trio_gossip.testing.page.spread import State, read_belief
+from trio_gossip.testing.page.spread import BeliefState, read_belief
 from trio_gossip.testing.page.story import Story, milestones
 from trio_gossip.testing.scenarios.player import play
 from trio_gossip.testing.scenarios.scenario import Scenario
@@ -38,7 +38,7 @@ def data_of(page: str) -> dict:
 
 def test_an_event_line_is_parsed_into_a_belief():
     text = "MemberSuspected b incarnation=17 probe_failed accusers=a,c"
-    assert read_belief(text, {"b"}) == ("b", State.SUSPECT, 17, "probe_failed", "a,c")
+    assert read_belief(text, {"b"}) == ("b", BeliefState.SUSPECT, 17, "probe_failed", "a,c")
 
 
 @pytest.mark.parametrize(
@@ -48,7 +48,7 @@ def test_a_member_name_that_resembles_event_fields_is_parsed(name):
     for accusers in ("", name):
         found = read_belief(event("MemberFailed", name, "reported", accusers), {name})
         assert found is not None
-        assert (found.subject, found.state, found.accusers) == (name, State.FAILED, accusers)
+        assert (found.subject, found.state, found.accusers) == (name, BeliefState.FAILED, accusers)
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from trio_gossip.codec import NativeCodec
 from trio_gossip.codec._memberlist import MemberlistCodec
 from trio_gossip.codec._registry import reader_of
 from trio_gossip.codec.messages import Ack, Alive, IndirectPing, Leave, Nack, Ping, Suspect
-from trio_gossip.testing.page.story import LOST, Journeys, Kind, Story, kind_of
+from trio_gossip.testing.page.story import LOST, Journeys, PacketKind, Story, kind_of
 from trio_gossip.testing.trace import Trace
 
 ADDRESS = Address("10.0.0.1", 7946)
@@ -20,13 +20,13 @@ ADDRESS = Address("10.0.0.1", 7946)
 @pytest.mark.parametrize(
     ("message", "kind"),
     [
-        (Ping(1, "b", "a"), Kind.PROBE),
-        (Ping(1, "b", "c"), Kind.INDIRECT),
-        (Ack(1), Kind.PROBE),
-        (Nack(1), Kind.INDIRECT),
-        (IndirectPing(1, "b", ADDRESS, "a", 500), Kind.INDIRECT),
-        (Suspect(1, "b", "a"), Kind.GOSSIP),
-        (Leave(1, 1, "a"), Kind.OTHER),
+        (Ping(1, "b", "a"), PacketKind.PROBE),
+        (Ping(1, "b", "c"), PacketKind.INDIRECT),
+        (Ack(1), PacketKind.PROBE),
+        (Nack(1), PacketKind.INDIRECT),
+        (IndirectPing(1, "b", ADDRESS, "a", 500), PacketKind.INDIRECT),
+        (Suspect(1, "b", "a"), PacketKind.GOSSIP),
+        (Leave(1, 1, "a"), PacketKind.OTHER),
     ],
 )
 def test_a_packet_has_the_kind_of_its_message(message, kind):
@@ -37,11 +37,11 @@ def test_a_ping_with_a_piggybacked_update_is_classified_as_a_probe():
     codec = NativeCodec()
     alive = Alive(1, "c", ADDRESS, b"", VERSIONS_DEFAULT)
     both = codec.pack([codec.encode(Ping(1, "b", "a")), codec.encode(alive)])
-    assert kind_of(both, "a", codec) is Kind.PROBE
+    assert kind_of(both, "a", codec) is PacketKind.PROBE
 
 
 def test_an_undecodable_packet_is_classified_as_other():
-    assert kind_of(b"\xff\xff", "a", NativeCodec()) is Kind.OTHER
+    assert kind_of(b"\xff\xff", "a", NativeCodec()) is PacketKind.OTHER
 
 
 def test_reordered_packets_are_matched_with_their_own_arrivals():
@@ -78,7 +78,7 @@ def test_a_duplicate_adds_a_journey_and_a_corrupted_packet_matches_its_send():
 @pytest.mark.long
 def test_every_packet_of_a_simulation_has_arrived_or_was_lost():
     simulation, trace = simulated(act=lambda simulation: simulation.crash("n3"))
-    journeys = [each for each in Story().read(trace).journeys if each.kind is not Kind.STREAM]
+    journeys = [each for each in Story().read(trace).journeys if each.kind is not PacketKind.STREAM]
     assert len(journeys) == sum(kind == "send" for _, kind, *_ in trace)
     # Packets in flight at the end, or sent to a process that then crashed, count as lost.
     lost = [each for each in journeys if each.took == LOST]
@@ -94,5 +94,5 @@ def test_memberlist_packets_are_decoded_and_classified():
     trace = Trace()
     trace.add(0.0, "send", "a", "b", ping)
     assert "ping b" in next(trace.lines())
-    assert kind_of(ping, "a", reader_of(ping)) is Kind.PROBE
-    assert kind_of(codec.encode(Suspect(1, "c", "a")), "a", reader_of(b"\3")) is Kind.GOSSIP
+    assert kind_of(ping, "a", reader_of(ping)) is PacketKind.PROBE
+    assert kind_of(codec.encode(Suspect(1, "c", "a")), "a", reader_of(b"\3")) is PacketKind.GOSSIP

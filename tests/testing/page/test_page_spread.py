@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from trio_gossip.testing.page.spread import Spread, State
+from trio_gossip.testing.page.spread import BeliefState, Spread
 
 NAMES = ("a", "b", "c", "d")
 STEPS = st.lists(
@@ -17,7 +17,7 @@ STEPS = st.lists(
             st.just("believe"),
             st.sampled_from(NAMES),
             st.sampled_from(NAMES),
-            st.sampled_from(State),
+            st.sampled_from(BeliefState),
         ),
     ),
     max_size=60,
@@ -29,7 +29,7 @@ class Model:
 
     def __init__(self) -> None:
         self.runs: dict[str, bool] = {}
-        self.views: dict[tuple[str, str], State] = {}
+        self.views: dict[tuple[str, str], BeliefState] = {}
 
     def apply(self, step: tuple) -> None:
         match step:
@@ -57,20 +57,22 @@ class Model:
     def right(self) -> int:
         count = 0
         for observer, subject in self.pairs():
-            state = self.views.get((observer, subject), State.UNKNOWN)
-            thinks_it_runs = state in (State.ALIVE, State.SUSPECT)
-            doubts = state is State.SUSPECT
+            state = self.views.get((observer, subject), BeliefState.UNKNOWN)
+            thinks_it_runs = state in (BeliefState.ALIVE, BeliefState.SUSPECT)
+            doubts = state is BeliefState.SUSPECT
             count += not doubts and thinks_it_runs == self.runs[subject]
         return count
 
     def gone(self, subject: str) -> list[int]:
         """Count the other members: those that suspect ``subject``, consider it gone, and all."""
         states = [
-            self.views.get(pair, State.UNKNOWN) for pair in self.pairs() if pair[1] == subject
+            self.views.get(pair, BeliefState.UNKNOWN) for pair in self.pairs() if pair[1] == subject
         ]
-        gone = [State.FAILED, State.LEFT] + ([] if self.runs[subject] else [State.UNKNOWN])
+        gone = [BeliefState.FAILED, BeliefState.LEFT] + (
+            [] if self.runs[subject] else [BeliefState.UNKNOWN]
+        )
         knowing = sum(state in gone for state in states)
-        return [states.count(State.SUSPECT), knowing, len(states)]
+        return [states.count(BeliefState.SUSPECT), knowing, len(states)]
 
 
 @pytest.mark.long
@@ -116,10 +118,10 @@ def test_share_is_the_fraction_of_correct_views_and_one_without_pairs():
     assert spread.share == 1.0
     spread.up(0.0, "b")
     assert spread.share == 0.0
-    spread.believe(1.0, "a", "b", State.ALIVE)
+    spread.believe(1.0, "a", "b", BeliefState.ALIVE)
     assert spread.share == 0.5
-    assert spread.view("a", "b") is State.ALIVE
-    assert spread.view("b", "a") is State.UNKNOWN
+    assert spread.view("a", "b") is BeliefState.ALIVE
+    assert spread.view("b", "a") is BeliefState.UNKNOWN
 
 
 def test_views_of_stopped_members_self_views_and_unknown_subjects_are_ignored():
@@ -127,11 +129,11 @@ def test_views_of_stopped_members_self_views_and_unknown_subjects_are_ignored():
     for name in "ab":
         spread.up(0.0, name)
     spread.down(1.0, "a")
-    spread.believe(2.0, "a", "b", State.FAILED)
-    spread.believe(2.0, "b", "b", State.FAILED)
-    spread.believe(2.0, "b", "stranger", State.FAILED)
+    spread.believe(2.0, "a", "b", BeliefState.FAILED)
+    spread.believe(2.0, "b", "b", BeliefState.FAILED)
+    spread.believe(2.0, "b", "stranger", BeliefState.FAILED)
     assert spread.declarations == 0
-    assert spread.view("a", "b") is State.UNKNOWN
+    assert spread.view("a", "b") is BeliefState.UNKNOWN
 
 
 def test_a_failure_still_counts_as_known_after_the_member_is_reaped():
@@ -139,15 +141,15 @@ def test_a_failure_still_counts_as_known_after_the_member_is_reaped():
     for name in "abc":
         spread.up(0.0, name)
     for observer in "ab":
-        spread.believe(0.0, observer, "c", State.ALIVE)
+        spread.believe(0.0, observer, "c", BeliefState.ALIVE)
     spread.down(1.0, "c")
-    spread.believe(2.0, "a", "c", State.FAILED)
-    spread.believe(3.0, "a", "c", State.UNKNOWN)
+    spread.believe(2.0, "a", "c", BeliefState.FAILED)
+    spread.believe(3.0, "a", "c", BeliefState.UNKNOWN)
     (rumour,) = spread.rumours
     assert rumour.known_at is None
-    spread.believe(4.0, "b", "c", State.FAILED)
+    spread.believe(4.0, "b", "c", BeliefState.FAILED)
     assert rumour.known_at == 4.0
-    spread.believe(5.0, "b", "c", State.UNKNOWN)
+    spread.believe(5.0, "b", "c", BeliefState.UNKNOWN)
     assert spread.rumours == [rumour]
 
 
@@ -156,11 +158,11 @@ def test_a_restart_closes_the_rumour_of_the_crash():
     for name in "abc":
         spread.up(0.0, name)
     for observer in "ab":
-        spread.believe(0.0, observer, "c", State.ALIVE)
+        spread.believe(0.0, observer, "c", BeliefState.ALIVE)
     spread.down(1.0, "c")
     spread.up(2.5, "c")
     (rumour,) = spread.rumours
     assert (rumour.ended_at, rumour.restarted_at, rumour.known_at) == (1.0, 2.5, None)
-    spread.believe(3.0, "a", "c", State.SUSPECT)
+    spread.believe(3.0, "a", "c", BeliefState.SUSPECT)
     assert len(spread.rumours) == 2, "a suspicion after the restart must start a new rumour"
     assert spread.rumours[1].is_false

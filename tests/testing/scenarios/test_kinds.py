@@ -14,7 +14,7 @@ from trio_gossip.testing import LinkFaults, Simulation
 from trio_gossip.testing.scenarios.kinds import KINDS, keys
 from trio_gossip.testing.scenarios.player import Report, play
 from trio_gossip.testing.scenarios.scenario import Scenario
-from trio_gossip.testing.scenarios.step import Layers, SkipStep, Stage, Step, loss_of
+from trio_gossip.testing.scenarios.step import Layers, ScenarioStage, SkipStep, Step, loss_of
 from trio_gossip.testing.sealed import NativeSealing, key_of
 
 BASE = LinkFaults(loss=0.01, duplicate=0.2, latency=(0.001, 0.003))
@@ -23,12 +23,12 @@ STOPS_SECOND_MEMBER = ("too-late", "half-said", "join-leaver")
 WITH_KEYS = frozenset(kind.name for kind in keys.ROTATIONS.kinds)
 
 
-def stage(seed: int = 1, *, sealed: bool = False) -> Stage:
+def stage(seed: int = 1, *, sealed: bool = False) -> ScenarioStage:
     """Return a converged cluster of seven, ready for steps."""
     scenario = Scenario(seed=seed, nodes=NODES)
     sealing = NativeSealing([key_of(seed)]) if sealed else None
     simulation = Simulation(seed, sealing=sealing, **attrs.asdict(BASE, recurse=False))
-    made = Stage(simulation, scenario.names, scenario.config_of)
+    made = ScenarioStage(simulation, scenario.names, scenario.config_of)
     simulation.observe(made.recorder)
     for name in made.names:
         simulation.start(name)
@@ -38,7 +38,7 @@ def stage(seed: int = 1, *, sealed: bool = False) -> Stage:
     return made
 
 
-def state(made: Stage) -> object:
+def state(made: ScenarioStage) -> object:
     """Return all link and process state that a step could leave changed."""
     links = made.simulation.links
     own = {pair: links.between(*pair) for pair in links._own}
@@ -54,7 +54,7 @@ def state(made: Stage) -> object:
     )
 
 
-def drawn(name: str, made: Stage) -> Step:
+def drawn(name: str, made: ScenarioStage) -> Step:
     return KINDS[name].draw(random.Random(f"draw {name}"), made.names, 1.0)
 
 

@@ -19,7 +19,7 @@ from trio_gossip.engine import Engine
 from trio_gossip.testing import LinkFaults, Simulation
 from trio_gossip.testing.simulation.arguments import CALLS, COMMANDS
 from trio_gossip.testing.simulation.links import Links, Spoiled
-from trio_gossip.testing.simulation.process import Schedule
+from trio_gossip.testing.simulation.process import EventQueue
 
 CODEC = NativeCodec()
 
@@ -28,7 +28,7 @@ CODEC = NativeCodec()
 
 
 def test_equal_times_run_in_the_order_of_scheduling() -> None:
-    schedule = Schedule()
+    schedule = EventQueue()
     ran: list[str] = []
     schedule.at(1.0, ran.append, "first")
     schedule.at(1.0, ran.append, "second")
@@ -39,7 +39,7 @@ def test_equal_times_run_in_the_order_of_scheduling() -> None:
 
 
 def test_a_callback_scheduled_in_the_past_runs_at_the_current_time() -> None:
-    schedule = Schedule()
+    schedule = EventQueue()
     schedule.run(5.0)
     times: list[float] = []
     schedule.at(1.0, lambda: times.append(schedule.now))
@@ -48,7 +48,7 @@ def test_a_callback_scheduled_in_the_past_runs_at_the_current_time() -> None:
 
 
 def test_run_until_stops_as_soon_as_the_condition_holds() -> None:
-    schedule = Schedule()
+    schedule = EventQueue()
     ran: list[int] = []
     for number in range(5):
         schedule.at(float(number), ran.append, number)

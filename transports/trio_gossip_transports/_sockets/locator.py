@@ -35,7 +35,7 @@ server that is down takes its whole timeout for each search domain.
 """
 
 
-class _Queries:
+class _UdpQuerySocket:
     def __init__(self, udp: socket.socket, target: SocketAddress) -> None:
         self._udp = udp
         self._target = target
@@ -100,7 +100,7 @@ class SocketLocator:
                 self._transport.refusals_nowait()
 
     @contextmanager
-    def open_queries(self, host: str) -> Generator[_Queries]:
+    def open_queries(self, host: str) -> Generator[_UdpQuerySocket]:
         """Open a socket for queries to an IP address."""
         found = socket.getaddrinfo(host.encode(), 0, 0, socket.SOCK_DGRAM, 0, socket.AI_NUMERICHOST)
         family, *_, target = found[0]
@@ -110,7 +110,7 @@ class SocketLocator:
             if self._source is not None and len(self._source) == len(target):
                 with suppress(OSError):  # a firewall may admit only the members' own addresses
                     udp.bind((self._source[0], 0, *self._source[2:]))
-            yield _Queries(udp, cast("SocketAddress", target))
+            yield _UdpQuerySocket(udp, cast("SocketAddress", target))
 
     def is_taken(self, port: int) -> bool:
         """Return whether a process of this host that could be a member listens on a port."""

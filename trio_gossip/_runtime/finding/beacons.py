@@ -34,7 +34,7 @@ from trio_gossip.services._finding.survey import Phase, Survey
 if TYPE_CHECKING:
     from collections.abc import Collection
 
-    from trio_gossip._model.locator import Labels, Locator, Queries
+    from trio_gossip._model.locator import Labels, Locator, QuerySocket
     from trio_gossip._runtime.host import Host
     from trio_gossip._runtime.readiness import Readiness
     from trio_gossip.services._finding.finding import Finding
@@ -103,7 +103,7 @@ class Beacons:
         changed = trio.lowlevel.ParkingLot()
         forms = self._labels(is_public=is_seed)
 
-        async def receive(socket: Queries) -> None:
+        async def receive(socket: QuerySocket) -> None:
             denials = Counter[int]()
             while True:
                 data, port = await socket.receive()

@@ -9,7 +9,7 @@ import click
 from trio_gossip._control.wire import ControlWireError, Tree
 from trio_gossip._model.as_json import text_fields
 from trio_gossip.cli.control.choice import cluster_options
-from trio_gossip.cli.control.client import Response, run, table, warn_of_wildcards
+from trio_gossip.cli.control.client import ControlResponse, run, table, warn_of_wildcards
 
 
 @click.command()
@@ -25,7 +25,7 @@ def expiring(*, name: str | None, prefix: str, control: str, as_json: bool) -> N
         run(control, as_json, ["expiring", name, prefix], _items, _item_lines)
 
 
-def _maps(answer: Response) -> Tree:
+def _maps(answer: ControlResponse) -> Tree:
     found: Tree = {"maps": [], "fullness": 0.0}
     for row in answer.rows:
         match row:
@@ -38,7 +38,7 @@ def _maps(answer: Response) -> Tree:
     return found
 
 
-def _items(answer: Response) -> Tree:
+def _items(answer: ControlResponse) -> Tree:
     items: list[Tree] = []
     for row in answer.rows:
         match row:

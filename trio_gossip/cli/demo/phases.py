@@ -20,7 +20,7 @@ NOTE = "note"
 
 
 @attrs.frozen
-class Seen:
+class AgentEvent:
     """An event printed by an agent.
 
     Attributes:
@@ -51,7 +51,7 @@ class Seen:
 
 
 @attrs.frozen
-class Remark:
+class Observation:
     """An observation to show to the user.
 
     Attributes:
@@ -62,10 +62,10 @@ class Remark:
 
     step: str
     text: str
-    seen: Seen
+    seen: AgentEvent
 
 
-class Phase(ABC):
+class DemoPhase(ABC):
     """A membership change that each of a set of agents, the witnesses, must report.
 
     Attributes:
@@ -87,7 +87,7 @@ class Phase(ABC):
         self.known: dict[str, float] = {}
         self.wrong: list[str] = []
 
-    def handle(self, seen: Seen) -> Remark | None:
+    def handle(self, seen: AgentEvent) -> Observation | None:
         """Process one event, and return a remark if it is worth showing."""
         if seen.kind == ENDED and seen.observer in self._alive:
             code = seen.event.get("code")
@@ -97,15 +97,15 @@ class Phase(ABC):
         return self._handle(seen)
 
     @abstractmethod
-    def _handle(self, seen: Seen) -> Remark | None:
+    def _handle(self, seen: AgentEvent) -> Observation | None:
         """Process one event after the checks that are common to all phases."""
 
-    def _record(self, seen: Seen, step: str, text: str) -> Remark | None:
+    def _record(self, seen: AgentEvent, step: str, text: str) -> Observation | None:
         """Record a witness's first report of the change, and ignore later reports."""
         if seen.observer not in self._witnesses or seen.observer in self.known:
             return None
         self.known[seen.observer] = seen.at
-        return Remark(step, text, seen)
+        return Observation(step, text, seen)
 
     @property
     def missing(self) -> list[str]:
@@ -117,7 +117,7 @@ class Phase(ABC):
         ]
 
 
-class Gathering(Phase):
+class Gathering(DemoPhase):
     """The phase in which agents start, and each discovers all the others.
 
     Attributes:
@@ -129,26 +129,26 @@ class Gathering(Phase):
     def __init__(self, newcomers: Iterable[str], members: Sequence[str]) -> None:
         super().__init__(members, (), "")
         self._unseen = {name: set(members) - {name} for name in newcomers}
-        self.started: dict[str, Seen] = {}
+        self.started: dict[str, AgentEvent] = {}
         self.sees_all: dict[str, float] = {}
 
-    def _handle(self, seen: Seen) -> Remark | None:
+    def _handle(self, seen: AgentEvent) -> Observation | None:
         unseen = self._unseen.get(seen.observer, set())
         if seen.kind == "started":
             self.started[seen.observer] = seen
             text = f"{seen.observer} listens on {seen.event.get('address')}"
-            return Remark("started", text, seen)
+            return Observation("started", text, seen)
         if seen.kind == "member_joined" and seen.subject in unseen:
             unseen.remove(seen.subject)
             if not unseen:
                 self.sees_all[seen.observer] = seen.at
                 text = f"{seen.observer} sees all {len(self._alive)} members"
-                return Remark("sees_all", text, seen)
+                return Observation("sees_all", text, seen)
         return None
 
     @property
     def missing(self) -> list[str]:
-        """See :attr:`Phase.missing`."""
+        """See :attr:`DemoPhase.missing`."""
         starts = [f"{agent} {self._begins}" for agent in self._unseen if agent not in self.started]
         sees = [
             f"{observer} sees {', '.join(sorted(of))}"
@@ -176,7 +176,7 @@ class Return(Gathering):
         self._returning = returning
         self._incarnation = incarnation
 
-    def _handle(self, seen: Seen) -> Remark | None:
+    def _handle(self, seen: AgentEvent) -> Observation | None:
         if seen.kind == "member_joined" and seen.subject == self._returning:
             member = seen.event["member"]
             if member.get("incarnation", 0) <= self._incarnation:
@@ -186,7 +186,7 @@ class Return(Gathering):
         return super()._handle(seen)
 
 
-class Detection(Phase):
+class Detection(DemoPhase):
     """The phase in which a killed member is suspected, and every survivor declares it failed.
 
     At least one survivor must suspect the victim after its own probe failed. A second failed probe
@@ -203,18 +203,18 @@ class Detection(Phase):
         self._victim = victim
         self.probed: dict[str, float] = {}
 
-    def _handle(self, seen: Seen) -> Remark | None:
+    def _handle(self, seen: AgentEvent) -> Observation | None:
         if seen.subject != self._victim or seen.observer not in self._witnesses:
             return None
         if seen.kind == "member_suspected":
             if seen.event.get("reason") == "probe_failed":
                 self.probed.setdefault(seen.observer, seen.at)
-            return Remark("suspected", self._suspicion(seen), seen)
+            return Observation("suspected", self._suspicion(seen), seen)
         if seen.kind == "member_failed":
             return self._record(seen, "failed", self._verdict(seen))
         return None
 
-    def _suspicion(self, seen: Seen) -> str:
+    def _suspicion(self, seen: AgentEvent) -> str:
         if seen.event.get("reason") == "probe_failed":
             tried = ", ".join(seen.texts("tried")) or "directly"
             too = " too" if min(self.probed, key=self.probed.__getitem__) != seen.observer else ""
@@ -224,7 +224,7 @@ class Detection(Phase):
         verb = "suspect" if len(accusers) > 1 else "suspects"
         return f"{seen.observer} hears that {who} {verb} {self._victim}"
 
-    def _verdict(self, seen: Seen) -> str:
+    def _verdict(self, seen: AgentEvent) -> str:
         first, *more = seen.texts("accusers") or ("",)
         by = f"; suspected by {first}" if first else ""
         by += f", confirmed by {' and '.join(more)}" if more else ""
@@ -237,12 +237,12 @@ class Detection(Phase):
 
     @property
     def missing(self) -> list[str]:
-        """See :attr:`Phase.missing`."""
+        """See :attr:`DemoPhase.missing`."""
         probe = [] if self.probed else [f"somebody suspects {self._victim} after probing it"]
         return [*super().missing, *probe]
 
 
-class Leaving(Phase):
+class LeavePhase(DemoPhase):
     """The phase in which a member exits with 0, and all others see it as left, never as failed."""
 
     def __init__(self, leaver: str, others: Sequence[str]) -> None:
@@ -250,13 +250,13 @@ class Leaving(Phase):
         self._leaver = leaver
         self._ended = False
 
-    def _handle(self, seen: Seen) -> Remark | None:
+    def _handle(self, seen: AgentEvent) -> Observation | None:
         if seen.observer == self._leaver and seen.kind == ENDED:
             self._ended = True
             code = seen.event.get("code")
             if code != 0:
                 self.wrong.append(f"{self._leaver} exited with code {code} instead of 0")
-            return Remark("ended", f"{self._leaver} exited with code {code}", seen)
+            return Observation("ended", f"{self._leaver} exited with code {code}", seen)
         if seen.subject == self._leaver and seen.kind == "member_failed":
             self.wrong.append(f"{seen.observer} declared {self._leaver} failed instead of left")
         elif seen.subject == self._leaver and seen.kind == "member_left":
@@ -266,5 +266,5 @@ class Leaving(Phase):
 
     @property
     def missing(self) -> list[str]:
-        """See :attr:`Phase.missing`."""
+        """See :attr:`DemoPhase.missing`."""
         return [*super().missing, *([] if self._ended else [f"{self._leaver} exits"])]

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from collections import Counter
     from collections.abc import Iterator, Sequence
 
-    from trio_gossip.cli.simulate.run import Outcome
+    from trio_gossip.cli.simulate.run import RunOutcome
     from trio_gossip.testing.checkers.base import Findings
     from trio_gossip.testing.page.spread import Rumour
     from trio_gossip.testing.scenarios.player import Report
@@ -71,7 +71,7 @@ class Summary:
 # -- a plan -----------------------------------------------------------------------------
 
 
-def summarize_plan(outcome: Outcome) -> Summary:
+def summarize_plan(outcome: RunOutcome) -> Summary:
     """Build the report for a plan that has been run."""
     plan = outcome.plan
     node_seconds = outcome.node_seconds or 1.0
@@ -125,7 +125,7 @@ def summarize_plan(outcome: Outcome) -> Summary:
     )
 
 
-def _verdict(outcome: Outcome) -> str:
+def _verdict(outcome: RunOutcome) -> str:
     if outcome.agreed and not outcome.played:
         crashed = f"{len(outcome.deaths)} of {outcome.plan.kill} members had crashed"
         return f"failed: after {outcome.seconds:.1f} s only {crashed}; increase --seconds"

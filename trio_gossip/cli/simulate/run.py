@@ -39,7 +39,7 @@ _CALM_SECONDS: Final = 5.0
 
 
 @attrs.frozen(kw_only=True)
-class Plan:
+class RunPlan:
     """The parameters that fully determine a run.
 
     Attributes:
@@ -60,7 +60,7 @@ class Plan:
 
 
 @attrs.frozen(kw_only=True)
-class Outcome:
+class RunOutcome:
     """The result of running a plan. Times are in virtual seconds.
 
     Attributes:
@@ -82,7 +82,7 @@ class Outcome:
         digest: The hash of the run's trace.
     """
 
-    plan: Plan
+    plan: RunPlan
     formed_at: float | None
     started_at: float
     deaths: tuple[Rumour, ...]
@@ -155,7 +155,7 @@ class Scene:
 
     def __init__(
         self,
-        plan: Plan,
+        plan: RunPlan,
         trace: Trace | None = None,
         progress: Callable[[str, float], None] = lambda _, __: None,
         *,
@@ -174,7 +174,7 @@ class Scene:
         self._victims: list[str] = []
         self._last_start = 0.0
 
-    def play(self) -> Outcome:
+    def play(self) -> RunOutcome:
         """Run the plan to its end or to its time limit."""
         formed = self._form()
         formed_at = self.watch.settled_at if formed else None
@@ -251,11 +251,11 @@ class Scene:
             self._progress(phase, share())
         return True
 
-    def _outcome(self, formed_at: float | None) -> Outcome:
+    def _outcome(self, formed_at: float | None) -> RunOutcome:
         simulation = self.simulation
         processes = [*simulation.graves, *simulation.processes.values()]
         spread = self.watch.spread
-        return Outcome(
+        return RunOutcome(
             plan=self.plan,
             formed_at=formed_at,
             started_at=self._last_start,

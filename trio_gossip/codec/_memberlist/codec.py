@@ -88,7 +88,7 @@ class _Direct(bytes):
     __slots__ = ()
 
 
-class Room:
+class CompoundRoom:
     """The space remaining in a packet. A compound costs two bytes, plus two for each part."""
 
     __slots__ = ("_count", "_left")
@@ -144,9 +144,9 @@ class MemberlistCodec:
         """Encode a message. The engine never passes a type that this format lacks."""
         return _WRITERS[type(message)](message)
 
-    def room(self, packet_limit: int) -> Room:
+    def room(self, packet_limit: int) -> CompoundRoom:
         """Return the space available in an empty packet of at most ``packet_limit`` bytes."""
-        return Room(packet_limit)
+        return CompoundRoom(packet_limit)
 
     def pack(self, parts: Sequence[bytes]) -> bytes:
         """Combine encoded messages into a compound, or return a single message unwrapped."""

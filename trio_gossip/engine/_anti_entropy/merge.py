@@ -10,7 +10,7 @@ import attrs
 from trio_gossip._model.events import Reason
 from trio_gossip._model.members import MemberState
 from trio_gossip.codec.messages import Dead, Suspect
-from trio_gossip.engine._claims.origin import Origin
+from trio_gossip.engine._claims.origin import ClaimOrigin
 from trio_gossip.engine.membership._records import STATE_BY_NUMBER, claim_of, describes_same_process
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ SLICE: Final = 128
 @attrs.define
 class _Job:
     records: list[Record]
-    origin: Origin
+    origin: ClaimOrigin
     done: Callable[[], None]
     state: bytes
     at: int = 0
@@ -65,7 +65,9 @@ class Merge:
         job = exchange.id
         host = exchange.address.host
         called = not exchange.accepted
-        origin = Origin(Reason.SYNCED, host=host, peer=peer, names=exchange.names, called=called)
+        origin = ClaimOrigin(
+            Reason.SYNCED, host=host, peer=peer, names=exchange.names, called=called
+        )
         self._jobs[job] = _Job(records, origin, done, exchange.state)
         self.step(job)
 
@@ -106,7 +108,7 @@ class Merge:
             and entry is not context.me
         )
 
-    def _claim(self, record: Record, origin: Origin) -> None:
+    def _claim(self, record: Record, origin: ClaimOrigin) -> None:
         state = STATE_BY_NUMBER[record.state]
         if state is MemberState.ALIVE:
             self._claims.alive(claim_of(record), origin)

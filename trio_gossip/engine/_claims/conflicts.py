@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from trio_gossip._model.members import Member
     from trio_gossip.codec.messages import Alive, Record
     from trio_gossip.engine._claims.admission import Admission
-    from trio_gossip.engine._claims.origin import Origin
+    from trio_gossip.engine._claims.origin import ClaimOrigin
     from trio_gossip.engine._claims.refutation import Refutation
     from trio_gossip.engine._probe import ProbeTable
     from trio_gossip.engine.membership._table import Entry
@@ -101,7 +101,7 @@ class Takeover:
         self._unverified_moves: LRUDict[str, tuple[Address, float]] = LRUDict()
         """The previous address of each member that moved, and the time of the move."""
 
-    def must_verify(self, claim: Alive, entry: Entry, origin: Origin) -> bool:
+    def must_verify(self, claim: Alive, entry: Entry, origin: ClaimOrigin) -> bool:
         """Return whether a claim changes an active member's address and must be verified.
 
         A claim that another member has verified is exempt only if it comes directly from that
@@ -133,7 +133,7 @@ class Takeover:
         else:
             del self._unverified_moves[claim.name]
 
-    def verify(self, claim: Alive, entry: Entry, origin: Origin) -> None:
+    def verify(self, claim: Alive, entry: Entry, origin: ClaimOrigin) -> None:
         """Start probing the old address, unless a probe is running or recently found a conflict."""
         context = self._context
         verdict = self._verdicts.get((claim.name, claim.address))
@@ -166,7 +166,7 @@ class Takeover:
         probe.dial(old, seconds)
         probe.start(partial(self._probe_ended, old.name), seconds, PINGS)
 
-    def _may_notify(self, claim: Alive, old: Address, origin: Origin) -> bool:
+    def _may_notify(self, claim: Alive, old: Address, origin: ClaimOrigin) -> bool:
         """Return whether a conflict message may be sent to the new, unverified address.
 
         To prevent amplification, the claim must have arrived on a stream from that host, or in a

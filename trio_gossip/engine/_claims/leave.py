@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 from trio_gossip._model.events import Reason
 from trio_gossip._model.members import MemberState
 from trio_gossip.codec.messages import Ack, Dead, Leave
-from trio_gossip.engine._claims.origin import Origin
+from trio_gossip.engine._claims.origin import ClaimOrigin
 from trio_gossip.engine._probe import Probe
 from trio_gossip.engine.membership._records import with_state
 
@@ -144,5 +144,5 @@ class Leaving:
     def on_leave(self, message: Leave, source: Address) -> None:
         """Apply and ack another member's leave message."""
         goodbye = Dead(message.incarnation, message.name, message.name)
-        self._claims.accusation(goodbye, Origin(Reason.GOODBYE, source))
+        self._claims.accusation(goodbye, ClaimOrigin(Reason.GOODBYE, source))
         self._context.reply(source, message.name, Ack(message.sequence))

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 @attrs.define(slots=True, weakref_slot=False)
-class Origin:
+class ClaimOrigin:
     """The path on which a claim arrived.
 
     Attributes:
@@ -56,5 +56,5 @@ class Origin:
             context.reply(self.address, peer_name, message)
 
 
-OWN: Final = Origin(Reason.PROBE_FAILED)
+OWN: Final = ClaimOrigin(Reason.PROBE_FAILED)
 """The origin of the claims that this member makes itself."""

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from trio_gossip._model.failures import Evidence
     from trio_gossip._model.members import Member
     from trio_gossip.codec.messages import Record, Suspect
-    from trio_gossip.engine._claims.origin import Origin
+    from trio_gossip.engine._claims.origin import ClaimOrigin
     from trio_gossip.engine.membership._table import Entry
 
 
@@ -64,7 +64,7 @@ class SuspicionPolicy(ABC):
     """
 
     @abstractmethod
-    def admitted(self, claim: Suspect, origin: Origin) -> Suspect | None:
+    def admitted(self, claim: Suspect, origin: ClaimOrigin) -> Suspect | None:
         """Return the accusation without its untrusted accusers, or None if no accuser remains."""
 
     @abstractmethod
@@ -84,7 +84,7 @@ class SuspicionPolicy(ABC):
         """Release the timers and probes of a suspicion that has ended for any reason."""
 
     @abstractmethod
-    def listed(self, record: Record, entry: Entry | None, origin: Origin) -> bool:
+    def listed(self, record: Record, entry: Entry | None, origin: ClaimOrigin) -> bool:
         """Handle a member that a peer's table lists as suspect or failed.
 
         Return False to have the caller treat the record as an accusation by this member.

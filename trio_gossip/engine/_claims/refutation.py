@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
     from trio_gossip._model.addresses import Address
     from trio_gossip.codec.messages import Alive, Conflict, Dead
-    from trio_gossip.engine._claims.origin import Origin
+    from trio_gossip.engine._claims.origin import ClaimOrigin
     from trio_gossip.engine._context import Context
 
 CONFLICT_QUIET: Final = 60.0
@@ -63,7 +63,7 @@ class Refutation:
         """Return whether this process has or had an address, so that it may respond there."""
         return address == self._context.me.member.address or address in self.former
 
-    def accused(self, incarnation: int, origin: Origin, accusers: Iterable[str] = ()) -> None:
+    def accused(self, incarnation: int, origin: ClaimOrigin, accusers: Iterable[str] = ()) -> None:
         """Refute a claim that this member is suspect or dead.
 
         ``accusers`` get the refutation directly, because they would declare the failure.
@@ -119,7 +119,7 @@ class Refutation:
             if entry.member.is_active and context.spend_answer():
                 context.outbox.packet(entry.member.address, name, context.own_claim())
 
-    def on_own_alive(self, claim: Alive, origin: Origin) -> None:
+    def on_own_alive(self, claim: Alive, origin: ClaimOrigin) -> None:
         """Handle an alive claim with this member's name.
 
         It is an echo of our own claim, or describes an earlier process or a second live process.

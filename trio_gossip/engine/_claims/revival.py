@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from trio_gossip.codec.messages import Alive, Claim
     from trio_gossip.engine._claims.admission import Admission
     from trio_gossip.engine._claims.builder import ClaimBuilder
-    from trio_gossip.engine._claims.origin import Origin
+    from trio_gossip.engine._claims.origin import ClaimOrigin
     from trio_gossip.engine._probe import ProbeTable, Way
     from trio_gossip.engine.membership._table import Tombstone
 
@@ -142,7 +142,7 @@ class RevivalCheck:
 
     # -- claims about failed and reaped members -----------------------------------------
 
-    def on_stale_claim(self, claim: Alive, address: Address, origin: Origin) -> None:
+    def on_stale_claim(self, claim: Alive, address: Address, origin: ClaimOrigin) -> None:
         """Handle a stale alive claim about a member that was last known at ``address``.
 
         If the claim comes from the member itself, it has probably restarted with a low incarnation.
@@ -156,7 +156,7 @@ class RevivalCheck:
         elif origin.reason is Reason.SYNCED and address == claim.address:
             self.ask(held, address)
 
-    def must_verify(self, claim: Alive, stone: Tombstone | None, origin: Origin) -> bool:
+    def must_verify(self, claim: Alive, stone: Tombstone | None, origin: ClaimOrigin) -> bool:
         """Return whether an alive claim about a member without an entry must be checked first.
 
         A second-hand claim may describe a member that is long gone. It is checked if it comes from
@@ -180,7 +180,7 @@ class RevivalCheck:
         back = self._returned.get(sender) if sender is not None else None
         return back is not None and self._context.now - back < AWAY_SECONDS
 
-    def is_from_elsewhere(self, claim: Alive, origin: Origin) -> bool:
+    def is_from_elsewhere(self, claim: Alive, origin: ClaimOrigin) -> bool:
         """Return whether a member seems to send its own claim from an address other than it claims.
 
         Its host's address may have changed, leaving it unreachable at the address that it
@@ -191,7 +191,7 @@ class RevivalCheck:
         source = origin.address
         return source not in (None, claim.address) and not self._context.table.knows_address(source)
 
-    def has_to_answer(self, claim: Alive, state: MemberState, origin: Origin) -> bool:
+    def has_to_answer(self, claim: Alive, state: MemberState, origin: ClaimOrigin) -> bool:
         """Return whether the claim is from a process that failed soon after it joined.
 
         Such a process must ack a probe, unless the claim arrived on a stream that we opened to it.
@@ -202,7 +202,7 @@ class RevivalCheck:
         is_reached = origin.called and origin.is_of(claim)
         return self._short_lived.get(claim.name) == claim.life and not is_reached
 
-    def verify(self, claim: Alive, stone: Tombstone | None, origin: Origin) -> None:
+    def verify(self, claim: Alive, stone: Tombstone | None, origin: ClaimOrigin) -> None:
         """Probe the member, and accept the claim if it acks."""
         held = None
         if stone is not None and stone.state is MemberState.FAILED:

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from trio_gossip._model.addresses import Address
     from trio_gossip._model.members import Member
     from trio_gossip.engine._claims.admission import Admission
-    from trio_gossip.engine._claims.origin import Origin
+    from trio_gossip.engine._claims.origin import ClaimOrigin
     from trio_gossip.engine._claims.policy import BaseSuspicion, SuspicionPolicy
     from trio_gossip.engine._claims.refutation import Refutation
     from trio_gossip.engine._claims.writer import TableWriter
@@ -50,7 +50,7 @@ if TYPE_CHECKING:
 Claim = TypeVar("Claim", Alive, Suspect | Dead)
 
 
-class Search(Protocol):
+class LostMemberSearch(Protocol):
     """The search for lost members, which opens push/pull streams."""
 
     def open(self, address: Address, name: str | None) -> object:
@@ -66,7 +66,7 @@ class Claims:
     object.
     """
 
-    search: Search
+    search: LostMemberSearch
     """The search for lost members. It is assigned after construction, because its results come
     here.
     """
@@ -120,7 +120,7 @@ class Claims:
 
     # -- alive --------------------------------------------------------------------------
 
-    def alive(self, claim: Alive, origin: Origin) -> None:
+    def alive(self, claim: Alive, origin: ClaimOrigin) -> None:
         """Handle a claim that a member is alive with a given incarnation, address and metadata."""
         context = self._context
         if not origin.is_of(claim):
@@ -169,7 +169,7 @@ class Claims:
             fuller = attrs.evolve(member, life=claim.life, features=claim.features)
             self._writer.write(fuller, Reason.ANNOUNCED)
 
-    def _stale_alive(self, claim: Alive, entry: Entry, origin: Origin) -> None:
+    def _stale_alive(self, claim: Alive, entry: Entry, origin: ClaimOrigin) -> None:
         """Handle an alive claim that is not newer than the table's entry.
 
         Only the claim's subject is corrected, never a member that relayed the claim. If the claim
@@ -194,7 +194,7 @@ class Claims:
             ours = (claim_of(held),) if is_different_process(claim, held) else ()
             context.outbox.packet(held.address, held.name, claim, *ours, piggyback=False)
 
-    def _newcomer(self, claim: Alive, origin: Origin) -> None:
+    def _newcomer(self, claim: Alive, origin: ClaimOrigin) -> None:
         context = self._context
         tombstone = context.table.tombstone(claim.name, now=context.now)
         if tombstone is not None and claim.incarnation <= tombstone.incarnation:
@@ -207,7 +207,7 @@ class Claims:
         else:
             self.accept(claim, origin.reason)
 
-    def _is_admitted(self, claim: Alive, entry: Entry | None, origin: Origin) -> bool:
+    def _is_admitted(self, claim: Alive, entry: Entry | None, origin: ClaimOrigin) -> bool:
         return self._admission.admits(claim, entry, origin.vouches_for(claim.name))
 
     def accept(self, claim: Alive, reason: Reason) -> None:
@@ -226,7 +226,7 @@ class Claims:
     # -- suspect and dead ---------------------------------------------------------------
 
     def accusation(
-        self, claim: Suspect | Dead, origin: Origin, tried: tuple[str, ...] = ()
+        self, claim: Suspect | Dead, origin: ClaimOrigin, tried: tuple[str, ...] = ()
     ) -> None:
         """Handle a suspect or dead claim. A dead claim by the member itself is a leave."""
         context = self._context
@@ -255,14 +255,14 @@ class Claims:
         else:
             self._start_suspicion(admitted, entry, origin, tried)
 
-    def _accused(self, claim: Suspect | Dead, origin: Origin) -> None:
+    def _accused(self, claim: Suspect | Dead, origin: ClaimOrigin) -> None:
         """Refute an accusation against this member."""
         accusers = self.policy.refutation_recipients(claim) if isinstance(claim, Suspect) else ()
         if isinstance(claim, Dead):
             self._refutation.declared_failed(claim)
         self._refutation.accused(claim.incarnation, origin, accusers)
 
-    def _stale_accusation(self, claim: Suspect | Dead, entry: Entry, origin: Origin) -> None:
+    def _stale_accusation(self, claim: Suspect | Dead, entry: Entry, origin: ClaimOrigin) -> None:
         """Send the refutation to an accuser that has missed it, if the accuser is the sender."""
         context = self._context
         context.counters.increment("accusation_stale")
@@ -275,7 +275,7 @@ class Claims:
             origin.answer(context, claim.accuser, claim_of(entry.member))
 
     def _start_suspicion(
-        self, claim: Suspect, entry: Entry, origin: Origin, tried: tuple[str, ...]
+        self, claim: Suspect, entry: Entry, origin: ClaimOrigin, tried: tuple[str, ...]
     ) -> None:
         """Start a suspicion, replacing any suspicion of a lower incarnation.
 
@@ -313,7 +313,7 @@ class Claims:
         suspicion = self.suspicions.get(name)
         return suspicion is not None and suspicion.private
 
-    def _ended(self, claim: Dead, entry: Entry, origin: Origin) -> None:
+    def _ended(self, claim: Dead, entry: Entry, origin: ClaimOrigin) -> None:
         context = self._context
         member = entry.member
         if claim.is_goodbye:  # A member's own leave overrides earlier accusations by others.

@@ -82,7 +82,7 @@ class Follower(Protocol):
         ...
 
 
-class Keeper(Protocol):
+class MemberStateKeeper(Protocol):
     """A component that keeps state for each member in the table."""
 
     def forget(self, name: str) -> None:
@@ -109,7 +109,7 @@ class TableWriter:
     some of them write entries.
     """
 
-    keepers: Sequence[Keeper]
+    keepers: Sequence[MemberStateKeeper]
     """The components to notify when an entry is reaped."""
 
     def __init__(self, context: Context) -> None:

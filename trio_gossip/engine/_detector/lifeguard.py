@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
     from trio_gossip._model.members import Member
     from trio_gossip.codec.messages import Record
-    from trio_gossip.engine._claims.origin import Origin
+    from trio_gossip.engine._claims.origin import ClaimOrigin
     from trio_gossip.engine._claims.rules import Claims
     from trio_gossip.engine._context import Context
     from trio_gossip.engine._probe import ProbeTable, Way
@@ -86,7 +86,7 @@ class LifeguardProbe(DetectorProbe):
         self._ended(self, False)
 
 
-class Prober(Detector):
+class LifeguardProber(Detector):
     """The probe loop, which runs one probe at a time and suspects each target that fails."""
 
     def __init__(self, probes: ProbeTable, claims: Claims) -> None:
@@ -217,7 +217,7 @@ class Lifeguard(SuspicionPolicy):
         self._context = context
         self._claims = claims
 
-    def admitted(self, claim: Suspect, origin: Origin) -> Suspect | None:
+    def admitted(self, claim: Suspect, origin: ClaimOrigin) -> Suspect | None:
         return claim
 
     def start(self, claim: Suspect, entry: Entry, tried: tuple[str, ...]) -> Suspicion:
@@ -265,7 +265,7 @@ class Lifeguard(SuspicionPolicy):
     def dropped(self, name: str, suspicion: BaseSuspicion) -> None:
         self._context.timers.cancel(("suspicion", name))
 
-    def listed(self, record: Record, entry: Entry | None, origin: Origin) -> bool:
+    def listed(self, record: Record, entry: Entry | None, origin: ClaimOrigin) -> bool:
         return False
 
     def _of(self, name: str) -> Suspicion:

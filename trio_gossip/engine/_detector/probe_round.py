@@ -10,8 +10,8 @@ differs in these ways:
 - If no intermediary responds either, the fault is probably local. The round then tries other
   intermediaries, and accuses nobody while this member has just become isolated.
 
-An ack on any path ends the round. A round changes no member's state: it reports an :class:`Outcome`
-to its owner, at most once.
+An ack on any path ends the round. A round changes no member's state: it reports a
+:class:`RoundOutcome` to its owner, at most once.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ GRACE: Final = 0.01
 """Extra seconds to wait after twice the ack timeout, for nacks sent at the last moment."""
 
 
-class Step(Enum):
+class RoundStep(Enum):
     """The action that a round takes when its timer fires."""
 
     REPEAT = auto()
@@ -54,7 +54,7 @@ class Step(Enum):
     """Evaluate the results, because all paths have timed out."""
 
 
-class Outcome(Enum):
+class RoundOutcome(Enum):
     """The result of a probe round."""
 
     ANSWERED = auto()
@@ -127,14 +127,14 @@ class ProbeRound(DetectorProbe):
         claims: Claims,
         target: Member,
         accused: int,
-        ended: Callable[[ProbeRound, Outcome], None],
+        ended: Callable[[ProbeRound, RoundOutcome], None],
     ) -> None:
         super().__init__(probes, target)
         context = self._context
         self._claims = claims
         self._ended = ended
         self._rto = context.round_trips.timeout(target.name, context.awareness.score)
-        self._next = Step.REPEAT
+        self._next = RoundStep.REPEAT
         self._accuses = False
         self._stages = 0
         self._stage: Collection[str] = ()
@@ -163,18 +163,18 @@ class ProbeRound(DetectorProbe):
         if wide:
             self._start_indirect_stage()
         else:
-            self._ping_and_wait(Step.REPEAT, self.began + self._rto / 2)
+            self._ping_and_wait(RoundStep.REPEAT, self.began + self._rto / 2)
         return True
 
     def step(self) -> None:
         match self._next:
-            case Step.REPEAT:
+            case RoundStep.REPEAT:
                 self.record_loss(lost=True)
-                self._ping_and_wait(Step.INDIRECT, self.began + self._rto)
-            case Step.INDIRECT:
+                self._ping_and_wait(RoundStep.INDIRECT, self.began + self._rto)
+            case RoundStep.INDIRECT:
                 self._start_indirect_stage()
-            case Step.REPEAT_INDIRECT:
-                self._ping_and_wait(Step.EVALUATE, self._context.now + self._rto + GRACE)
+            case RoundStep.REPEAT_INDIRECT:
+                self._ping_and_wait(RoundStep.EVALUATE, self._context.now + self._rto + GRACE)
             case _:
                 self._evaluate()
 
@@ -183,7 +183,7 @@ class ProbeRound(DetectorProbe):
         if not self._stages:
             self._start_indirect_stage()
 
-    def _ping_and_wait(self, then: Step, at: float) -> None:
+    def _ping_and_wait(self, then: RoundStep, at: float) -> None:
         context = self._context
         entry = context.table.get(self.name)
         member = self.target if entry is None else entry.member
@@ -202,7 +202,7 @@ class ProbeRound(DetectorProbe):
         """Ping again, send ping-reqs to new intermediaries, and start a stream ping."""
         context = self._context
         self._stages += 1
-        self._ping_and_wait(Step.REPEAT_INDIRECT, context.now + self._rto)
+        self._ping_and_wait(RoundStep.REPEAT_INDIRECT, context.now + self._rto)
         intermediaries = context.peers(
             context.config.helpers, besides=self.target, after=self._used
         )
@@ -214,7 +214,7 @@ class ProbeRound(DetectorProbe):
 
     def answered(self, way: Way) -> None:
         context = self._context
-        self.record_ack(way, is_prompt=self._next is Step.REPEAT)
+        self.record_ack(way, is_prompt=self._next is RoundStep.REPEAT)
         if way is Way.DIRECT:
             context.round_trips.record(
                 self.name, context.now - self.began, is_late=self._stages > 0
@@ -223,7 +223,7 @@ class ProbeRound(DetectorProbe):
             context.paths.answered(self.name, by_stream=way is Way.STREAM)
         context.awareness.apply(-1)
         context.guard.heard()
-        self._finish(Outcome.ANSWERED)
+        self._finish(RoundOutcome.ANSWERED)
 
     def intermediary_nacked(self, intermediary: str) -> None:
         if self._have_all_failed or self.is_conclusive:
@@ -283,11 +283,11 @@ class ProbeRound(DetectorProbe):
                 self._start_indirect_stage()
                 return
             if context.now < context.guard.trusted_at:
-                self._finish(Outcome.NOTHING)
+                self._finish(RoundOutcome.NOTHING)
                 return
         context.counters.increment("probe_failed")
-        self._finish(Outcome.FOUND)
+        self._finish(RoundOutcome.FOUND)
 
-    def _finish(self, outcome: Outcome) -> None:
+    def _finish(self, outcome: RoundOutcome) -> None:
         self.end()
         self._ended(self, outcome)

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 from trio_gossip._model.events import Reason
 from trio_gossip._model.failures import Evidence
 from trio_gossip.codec.messages import Suspect
-from trio_gossip.engine._detector.probe_round import Outcome, ProbeRound
+from trio_gossip.engine._detector.probe_round import ProbeRound, RoundOutcome
 from trio_gossip.engine._probe import Probe, Way
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ RECHECKS: Final = 3
 """Number of rechecks of a private suspicion before it is cleared as ``unconfirmed``."""
 
 
-class Listener(Protocol):
+class ReprobeListener(Protocol):
     """The receiver of a reprobe's results."""
 
     def publish(self, name: str, suspicion: GradedSuspicion) -> None:
@@ -72,7 +72,7 @@ class Reprobe(Probe):
         self,
         probes: ProbeTable,
         claims: Claims,
-        listener: Listener,
+        listener: ReprobeListener,
         entry: Entry,
         suspicion: GradedSuspicion,
     ) -> None:
@@ -160,14 +160,14 @@ class Reprobe(Probe):
             self.recheck.end()
             self.recheck = None
 
-    def _recheck_ended(self, probe: ProbeRound, outcome: Outcome) -> None:
+    def _recheck_ended(self, probe: ProbeRound, outcome: RoundOutcome) -> None:
         self.recheck = None
         suspicion = self._suspicion
         guard = self._context.guard
-        if outcome is Outcome.ANSWERED:
+        if outcome is RoundOutcome.ANSWERED:
             self._claims.clear_suspicion(self.name, Reason.ANSWERED)
             return
-        if outcome is Outcome.FOUND:
+        if outcome is RoundOutcome.FOUND:
             for accuser, evidence in probe.findings.items():
                 suspicion.confirm(accuser, evidence)
             # Publish without confirmation if there is no intermediary, or if this member has been

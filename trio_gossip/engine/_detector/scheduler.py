@@ -21,7 +21,7 @@ from trio_gossip._model.members import MemberState
 from trio_gossip._util.token_bucket import TokenBucket
 from trio_gossip.codec.messages import Suspect
 from trio_gossip.engine._claims.policy import Detector
-from trio_gossip.engine._detector.probe_round import Outcome, ProbeRound
+from trio_gossip.engine._detector.probe_round import ProbeRound, RoundOutcome
 from trio_gossip.engine._detector.tracker import SuspicionTracker
 
 if TYPE_CHECKING:
@@ -262,13 +262,13 @@ class ProbeScheduler(Detector):
 
     # -- results ------------------------------------------------------------------------
 
-    def _ended(self, probe: ProbeRound, outcome: Outcome) -> None:
+    def _ended(self, probe: ProbeRound, outcome: RoundOutcome) -> None:
         name = probe.target.name
         del self._busy[name]
         for loop, running in list(self._loops.items()):
             if running is probe:
                 del self._loops[loop]
-        if outcome is Outcome.FOUND and probe.lifeline_broke and probe.is_conclusive:
+        if outcome is RoundOutcome.FOUND and probe.lifeline_broke and probe.is_conclusive:
             self.tracker.declare_ended(probe.target, probe.findings, probe.began)
-        elif outcome is Outcome.FOUND:
+        elif outcome is RoundOutcome.FOUND:
             self.tracker.accuse(probe)

@@ -60,7 +60,7 @@ def classify(found: dict[str, Evidence], wanted: int) -> Evidence:
     return Evidence.SILENT
 
 
-class Stage(Enum):
+class SuspicionStage(Enum):
     """The stage of a suspicion, which determines what happens when its timer fires."""
 
     PRIVATE = auto()
@@ -100,7 +100,7 @@ class GradedSuspicion(BaseSuspicion):
     wanted: int
     found: dict[str, Evidence]
     patience: float = 0.0
-    stage: Stage = Stage.PUBLIC
+    stage: SuspicionStage = SuspicionStage.PUBLIC
     probed: float = math.inf
     final: float = math.inf
     due: float = math.inf
@@ -109,7 +109,7 @@ class GradedSuspicion(BaseSuspicion):
     @property
     def private(self) -> bool:
         """Return whether the suspicion has not been gossiped yet."""
-        return self.stage is Stage.PRIVATE
+        return self.stage is SuspicionStage.PRIVATE
 
     @property
     def evidence(self) -> Evidence:
@@ -193,7 +193,7 @@ class GradedSuspicion(BaseSuspicion):
             ("probed", self.probed),
             ("suspected", self.started),
             ("told", math.inf if self.private else self.received),
-            ("final_ping", self.final if self.stage is Stage.FINAL_PING else math.inf),
+            ("final_ping", self.final if self.stage is SuspicionStage.FINAL_PING else math.inf),
         ]
         return Grounds(
             tuple(self.found),

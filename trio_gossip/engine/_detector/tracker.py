@@ -32,7 +32,7 @@ from trio_gossip.engine._claims.origin import OWN
 from trio_gossip.engine._claims.policy import SuspicionPolicy
 from trio_gossip.engine._context import DIRECT_NOTIFY_MAX
 from trio_gossip.engine._detector.reprobe import Reprobe
-from trio_gossip.engine._detector.suspicion import CONFIRMATIONS, GradedSuspicion, Stage
+from trio_gossip.engine._detector.suspicion import CONFIRMATIONS, GradedSuspicion, SuspicionStage
 from trio_gossip.engine.membership._records import STATE_BY_NUMBER, with_state
 
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 
     from trio_gossip._model.members import Member
     from trio_gossip.codec.messages import Record
-    from trio_gossip.engine._claims.origin import Origin
+    from trio_gossip.engine._claims.origin import ClaimOrigin
     from trio_gossip.engine._claims.policy import BaseSuspicion
     from trio_gossip.engine._claims.rules import Claims
     from trio_gossip.engine._detector.probe_round import ProbeRound
@@ -135,7 +135,7 @@ class SuspicionTracker(SuspicionPolicy):
         elif self._private >= PRIVATE_MAX:
             context.counters.increment("private_full")
         else:
-            fresh.stage = Stage.PRIVATE
+            fresh.stage = SuspicionStage.PRIVATE
             self._private += 1
             self._claims.suspect_privately(fresh, entry)
             soon = context.now + context.config.quiet / 2
@@ -206,7 +206,7 @@ class SuspicionTracker(SuspicionPolicy):
         """Gossip a private suspicion with its age, so that the private stage counts as waiting."""
         context = self._context
         self._private -= 1
-        suspicion.stage = Stage.PUBLIC
+        suspicion.stage = SuspicionStage.PUBLIC
         suspicion.received = context.now
         # Only a fault keeps a suspicion private for longer than ``quiet`` plus a few rounds. A
         # member that accepted such an age would declare the failure immediately.
@@ -224,7 +224,7 @@ class SuspicionTracker(SuspicionPolicy):
 
     # -- accusations from other members -------------------------------------------------
 
-    def admitted(self, claim: Suspect, origin: Origin) -> Suspect | None:
+    def admitted(self, claim: Suspect, origin: ClaimOrigin) -> Suspect | None:
         """Return the accusation without its untrusted accusers, or None if no accuser remains.
 
         Anyone can invent names, so only active members can confirm a suspicion. A member that has
@@ -313,7 +313,7 @@ class SuspicionTracker(SuspicionPolicy):
             due = min(due, suspicion.due)
         self._arm(name, suspicion, due)
 
-    def listed(self, record: Record, entry: Entry | None, origin: Origin) -> bool:
+    def listed(self, record: Record, entry: Entry | None, origin: ClaimOrigin) -> bool:
         """Probe a member that a peer's table lists as suspect or failed, instead of accusing it.
 
         A live member refutes, and a dead member fails the probe. A table therefore never makes this
@@ -341,25 +341,25 @@ class SuspicionTracker(SuspicionPolicy):
         context = self._context
         suspicion.due = due
         at = due - context.round_trips.timeout(name, context.awareness.score)
-        if suspicion.stage is Stage.PUBLIC or at > context.now:
-            suspicion.stage = Stage.PUBLIC
+        if suspicion.stage is SuspicionStage.PUBLIC or at > context.now:
+            suspicion.stage = SuspicionStage.PUBLIC
             context.timers.set(("suspicion", name), max(context.now, at))
 
     def expired(self, name: str) -> None:
         """Advance a suspicion whose current stage has timed out (timer callback)."""
         context = self._context
         suspicion = self._find(name)
-        if suspicion.stage is Stage.PRIVATE:
+        if suspicion.stage is SuspicionStage.PRIVATE:
             self._reprobes[name].start_recheck()
         elif context.now < (not_before := self._trusted_at()):
-            suspicion.stage = Stage.PUBLIC
+            suspicion.stage = SuspicionStage.PUBLIC
             context.timers.set(("suspicion", name), not_before)
-        elif suspicion.stage is Stage.PUBLIC:
+        elif suspicion.stage is SuspicionStage.PUBLIC:
             self._send_final_ping(name, suspicion)
         elif self._reprobes[name].heard >= suspicion.final:
             context.counters.increment("suspicion_extended")
             suspicion.started = context.now
-            suspicion.stage = Stage.PUBLIC
+            suspicion.stage = SuspicionStage.PUBLIC
             self._arm(name, suspicion, suspicion.deadline(context.config, context.awareness.score))
         else:
             self._declare(name, suspicion)
@@ -386,7 +386,7 @@ class SuspicionTracker(SuspicionPolicy):
         if due - rto > context.now + 0.001 and due > suspicion.due:
             self._arm(name, suspicion, due)
             return
-        suspicion.stage = Stage.FINAL_PING
+        suspicion.stage = SuspicionStage.FINAL_PING
         suspicion.final = context.now
         context.timers.set(("suspicion", name), max(suspicion.due, context.now + rto))
         self._reprobes[name].ping_suspect()

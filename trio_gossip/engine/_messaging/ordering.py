@@ -38,7 +38,7 @@ _TIMER: Final = ("in_order", 0)
 
 
 @attrs.define(slots=True, weakref_slot=False)
-class _Sender:
+class _ReorderBuffer:
     """The reorder buffer for one epoch of one sender.
 
     Attributes:
@@ -83,8 +83,8 @@ class InOrder:
         self._awaited = awaited
         self._is_on = context.config.broadcasts_in_order
         self._reorder_wait = min(overtaking_time(context.config), HOLD_BACK_SECONDS)
-        self._senders: OrderedDict[str, _Sender] = OrderedDict()
-        self._waiting: dict[str, _Sender] = {}
+        self._senders: OrderedDict[str, _ReorderBuffer] = OrderedDict()
+        self._waiting: dict[str, _ReorderBuffer] = {}
         """The senders that have broadcasts held back."""
         self.held = 0
         """Number of broadcasts that are held back."""
@@ -130,13 +130,13 @@ class InOrder:
                 self._advance(origin, sender)
         self._set_timer()
 
-    def _sender(self, origin: str, epoch: int) -> _Sender:
+    def _sender(self, origin: str, epoch: int) -> _ReorderBuffer:
         sender = self._senders.get(origin)
         if sender is None or sender.epoch < epoch:
             if sender is not None:
                 # No more broadcasts of the previous epoch are expected.
                 self._give_up(origin, math.inf)
-            sender = _Sender(epoch)
+            sender = _ReorderBuffer(epoch)
             self._senders[origin] = sender
             if len(self._senders) > ORIGINS_MAX:
                 oldest = next(iter(self._senders))
@@ -145,7 +145,7 @@ class InOrder:
         self._senders.move_to_end(origin)
         return sender
 
-    def _advance(self, origin: str, sender: _Sender) -> None:
+    def _advance(self, origin: str, sender: _ReorderBuffer) -> None:
         """Deliver the broadcasts that need not wait any longer, and schedule the next check."""
         now = self._context.now + MOMENT
         self._release(origin, sender)
@@ -160,7 +160,7 @@ class InOrder:
             sender.next_counter = first
             self._release(origin, sender)
 
-    def _release(self, origin: str, sender: _Sender) -> None:
+    def _release(self, origin: str, sender: _ReorderBuffer) -> None:
         """Deliver consecutive broadcasts, up to the next gap."""
         while sender.next_counter in sender.held:
             payload, _ = sender.held.pop(sender.next_counter)

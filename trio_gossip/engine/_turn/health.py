@@ -1,8 +1,8 @@
 """Local health: signs that a missing ack is this member's fault rather than the target's.
 
 :class:`Awareness` is Lifeguard's local health multiplier. The other classes are this project's
-additions: :class:`Guard` tracks stalls and isolation, :class:`Losses` estimates packet loss, and
-:class:`Paths` tracks which members respond only over streams.
+additions: :class:`LocalFaultGuard` tracks stalls and isolation, :class:`LossEstimate` estimates
+packet loss, and :class:`Paths` tracks which members respond only over streams.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ def _ignored(_: bool) -> None:
     """Do nothing. This is the default callback."""
 
 
-class Guard:
+class LocalFaultGuard:
     """A tracker of two signs of a local fault: this process stalled, or no member responds.
 
     Args:
@@ -132,7 +132,7 @@ below this level.
 """
 
 
-class Losses:
+class LossEstimate:
     """An estimate of the fraction of recent probes that got no direct ack in time.
 
     Attributes:

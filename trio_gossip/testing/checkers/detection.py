@@ -20,7 +20,7 @@ from trio_gossip.codec.messages import Alive, IndirectPing
 from trio_gossip.testing.checkers.base import Checker, Messages, TableEntry
 from trio_gossip.testing.checkers.expected import (
     TRANSMISSIONS,
-    Pace,
+    ProbePace,
     attempt_seconds,
     crash_detection_seconds,
     detection_probes,
@@ -138,7 +138,7 @@ class DetectionBound(Checker):
     """
 
     def begin(self) -> None:
-        self._pace = Pace()
+        self._pace = ProbePace()
         self._waiting: dict[str, dict[Process, tuple[float, float]]] = {}
 
     def started(self, process: Process) -> None:
@@ -476,7 +476,7 @@ class ProbeRate(Checker):
     """
 
     def begin(self) -> None:
-        self._pace = Pace()
+        self._pace = ProbePace()
         self._windows: dict[Process, _Window] = {}
 
     def ping_sent(self, process: Process, address: Address) -> None:

@@ -202,7 +202,7 @@ class _Pace:
     away: bool = False
 
 
-class Pace:
+class ProbePace:
     """Counter of the probe intervals that each process has effectively had.
 
     The count uses engine time, so a process is not charged for the time in which it was paused. The

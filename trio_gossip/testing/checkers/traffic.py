@@ -25,7 +25,7 @@ from trio_gossip.services._state.records import Scope
 from trio_gossip.testing.checkers.base import Checker, Messages, TableEntry
 from trio_gossip.testing.checkers.convergence import Settling
 from trio_gossip.testing.checkers.expected import (
-    Pace,
+    ProbePace,
     lossy_limit,
     push_pull_seconds,
     transmit_limit,
@@ -180,7 +180,7 @@ def _is_direct_leave(messages: Sequence[Message]) -> bool:
 
 
 @attrs.define
-class _Sender:
+class _SentUpdates:
     """The updates that one process has sent, and the inputs of its transmit limit."""
 
     sent: Counter[UpdateKey] = attrs.Factory(Counter["UpdateKey"])
@@ -217,7 +217,7 @@ class SendsPerRumour(Checker):
     """
 
     def begin(self) -> None:
-        self._senders: defaultdict[Process, _Sender] = defaultdict(_Sender)
+        self._senders: defaultdict[Process, _SentUpdates] = defaultdict(_SentUpdates)
 
     def changed(self, process: Process, name: str, before: TableEntry, after: TableEntry) -> None:
         # Track the peak in mid-turn, because the engine updates its limit as soon as the change is
@@ -368,7 +368,7 @@ class Quiescence(Settling):
         """Each process's count of attempts to reach lost members, at the start of the quiet
         period.
         """
-        self._pace = Pace()
+        self._pace = ProbePace()
         self._paces: dict[Process, float] = {}
         """Each process's count of probe intervals at the first check after the last disturbance."""
 

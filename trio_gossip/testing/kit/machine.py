@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from trio_gossip._api.cluster import Cluster
     from trio_gossip._runtime.stand_in import Opened
     from trio_gossip.testing.kit.members import MemberNetwork
-    from trio_gossip.testing.kit.processes import Process
+    from trio_gossip.testing.kit.processes import MemberProcess
     from trio_gossip.testing.kit.wire import Wire
 
 START_SECONDS: Final = 0.001
@@ -41,7 +41,7 @@ life from the clock, which must differ from that of its predecessor.
 _REAL_IO: Final = ("snapshot", "control", "http", "tls_cert", "tls_key", "tls_ca", "tls_packets")
 
 
-class Machine:
+class SimulatedMachine:
     """The process and the host of one member.
 
     Args:
@@ -54,7 +54,7 @@ class Machine:
         block: The scope around the program's block on trio, which SIGTERM cancels.
     """
 
-    _process: Process
+    _process: MemberProcess
     _wire: Wire
 
     def __init__(

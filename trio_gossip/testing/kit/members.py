@@ -24,7 +24,7 @@ from trio_gossip.testing.kit.calendar import Calendar
 from trio_gossip.testing.kit.faults import Fault, Place
 from trio_gossip.testing.kit.hosts import HostNetwork, check_name
 from trio_gossip.testing.kit.keys import NO_KEYS, hides_packets, own_keys
-from trio_gossip.testing.kit.processes import Process
+from trio_gossip.testing.kit.processes import MemberProcess
 from trio_gossip.testing.kit.report import wait_locations
 from trio_gossip.testing.kit.wire import Wire
 from trio_gossip.testing.scheduling import make_scheduling_repeatable
@@ -62,7 +62,7 @@ class MemberNetwork(HostNetwork):
     def __init__(self, seed: int = 0, *, patience: float = PATIENCE, **options: Any) -> None:
         super().__init__(seed, **options)
         self.patience = patience
-        self._processes: dict[str, Process] = {}
+        self._processes: dict[str, MemberProcess] = {}
         self._calendar = Calendar(
             lambda: filter(None, (p.cluster for p in self._processes.values()))
         )
@@ -314,7 +314,7 @@ class MemberNetwork(HostNetwork):
         process = self._processes.get(self._name(place))
         return super()._host(place) if process is None else process.host
 
-    def _process(self, member: Place) -> Process:
+    def _process(self, member: Place) -> MemberProcess:
         if (name := self._name(member)) not in self._processes:
             raise ValueError(f"no member called {self._host(member)!r} was started")
         return self._processes[name]
@@ -404,14 +404,14 @@ class MemberNetwork(HostNetwork):
 
     def _new_process(
         self, nursery: trio.Nursery, name: str, host: str | None, store: PathLike[str] | None
-    ) -> Process:
+    ) -> MemberProcess:
         """Create the record of a member, which counts once it is registered."""
         known = self._processes.get(name)
         place = host or name
         if known is not None and known.cluster is not None:
             raise ValueError(f"a member called {name!r} is already running")
         now = trio.lowlevel.current_clock().current_time  # also works in a program's threads
-        return Process(
+        return MemberProcess(
             name,
             place,
             seed=self.seed,
@@ -422,10 +422,10 @@ class MemberNetwork(HostNetwork):
             store=store,
         )
 
-    def _register(self, process: Process) -> None:
+    def _register(self, process: MemberProcess) -> None:
         self._processes[process.name] = process
 
-    def _give_ip(self, process: Process) -> None:
+    def _give_ip(self, process: MemberProcess) -> None:
         """Give a member an IP address, because memberlist's format has no host names."""
         at = [*self._processes, process.name].index(process.name) + 1
         process.ip = f"10.0.{at // 250}.{at % 250 + 1}"

@@ -15,11 +15,11 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from trio_gossip._api.cluster import Cluster
-    from trio_gossip.testing.kit.asgi import Site
+    from trio_gossip.testing.kit.asgi import AsgiSite
     from trio_gossip.testing.kit.tasks import Tasks
 
 
-class Program:
+class ProgramRun:
     """One run of a program.
 
     Args:
@@ -38,7 +38,7 @@ class Program:
         self,
         tasks: Tasks,
         source: Any,
-        site: Site | None,
+        site: AsgiSite | None,
         host: str | None,
         fail: Callable[[BaseException], object],
     ) -> None:

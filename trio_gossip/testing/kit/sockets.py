@@ -189,10 +189,10 @@ class HostWire(Wire):
             endpoint._close()
 
     @contextmanager
-    def open_queries(self, host: str) -> Generator[_Queries]:
+    def open_queries(self, host: str) -> Generator[_MemoryQuerySocket]:
         """Open an endpoint for queries to a host."""
         with self._borrow(0) as endpoint:
-            yield _Queries(self, endpoint, host)
+            yield _MemoryQuerySocket(self, endpoint, host)
 
     def service_resolver(self) -> Callable[[str], Awaitable[list[ServiceRecord]]]:
         """Return a function that finds no SRV records, so that the service's domain is used."""
@@ -204,7 +204,7 @@ class HostWire(Wire):
         return look_up
 
 
-class _Queries:
+class _MemoryQuerySocket:
     def __init__(self, wire: HostWire, endpoint: MemoryTransport, host: str) -> None:
         self._wire = wire
         self._endpoint = endpoint

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Container
 
 
-class State(IntEnum):
+class BeliefState(IntEnum):
     """One member's belief about another. The page's scripts depend on these numbers."""
 
     UNKNOWN = 0
@@ -28,12 +28,12 @@ class State(IntEnum):
 
 
 STATE_OF_EVENT: Final = {
-    "MemberJoined": State.ALIVE,
-    "MemberSuspected": State.SUSPECT,
-    "MemberRecovered": State.ALIVE,
-    "MemberFailed": State.FAILED,
-    "MemberLeft": State.LEFT,
-    "MemberReaped": State.UNKNOWN,
+    "MemberJoined": BeliefState.ALIVE,
+    "MemberSuspected": BeliefState.SUSPECT,
+    "MemberRecovered": BeliefState.ALIVE,
+    "MemberFailed": BeliefState.FAILED,
+    "MemberLeft": BeliefState.LEFT,
+    "MemberReaped": BeliefState.UNKNOWN,
 }
 """The belief that results from each event, by the event's class name."""
 
@@ -44,7 +44,7 @@ class Belief(NamedTuple):
     """A change in one member's belief about another."""
 
     subject: str
-    state: State
+    state: BeliefState
     incarnation: int
     reason: str
     accusers: str
@@ -74,15 +74,19 @@ def read_belief(text: str, known: Container[str]) -> Belief | None:
     return None
 
 
-_ACCUSING: Final = (State.SUSPECT, State.FAILED, State.LEFT)
-_GONE: Final = (State.FAILED, State.LEFT)
+_ACCUSING: Final = (BeliefState.SUSPECT, BeliefState.FAILED, BeliefState.LEFT)
+_GONE: Final = (BeliefState.FAILED, BeliefState.LEFT)
 
 # Lookup tables indexed by state, because they are used for every belief of thousands of members.
-_RIGHT_OF_RUNNING: Final = tuple(state is State.ALIVE for state in State)
-_RIGHT_OF_ENDED: Final = tuple(state not in (State.ALIVE, State.SUSPECT) for state in State)
-_GONE_OF_RUNNING: Final = tuple(state in _GONE for state in State)
+_RIGHT_OF_RUNNING: Final = tuple(state is BeliefState.ALIVE for state in BeliefState)
+_RIGHT_OF_ENDED: Final = tuple(
+    state not in (BeliefState.ALIVE, BeliefState.SUSPECT) for state in BeliefState
+)
+_GONE_OF_RUNNING: Final = tuple(state in _GONE for state in BeliefState)
 # A member that never saw the subject, or has reaped it, does not need to learn of its end.
-_GONE_OF_ENDED: Final = tuple(state in _GONE or state is State.UNKNOWN for state in State)
+_GONE_OF_ENDED: Final = tuple(
+    state in _GONE or state is BeliefState.UNKNOWN for state in BeliefState
+)
 
 
 @attrs.define
@@ -127,15 +131,15 @@ class Rumour:
         """Return whether the subject neither ended nor left."""
         return self.ended_at is None and self.left_at is None
 
-    def record_first(self, time: float, observer: str, state: State) -> None:
+    def record_first(self, time: float, observer: str, state: BeliefState) -> None:
         """Record the first member to see the subject in ``state``."""
-        if state is State.SUSPECT and self.suspected_at is None:
+        if state is BeliefState.SUSPECT and self.suspected_at is None:
             self.suspected_at = time
             self.suspected_by = observer
-        elif state is State.FAILED and self.failed_at is None:
+        elif state is BeliefState.FAILED and self.failed_at is None:
             self.failed_at = time
             self.failed_by = observer
-        elif state is State.LEFT and self.left_at is None:
+        elif state is BeliefState.LEFT and self.left_at is None:
             self.left_at = time
 
     def draw(self, time: float, suspecting: int, knowing: int, others: int) -> None:
@@ -187,9 +191,9 @@ class Spread:
         at = self._index.get(name)
         return at is not None and self._up[at]
 
-    def view(self, observer: str, subject: str) -> State:
+    def view(self, observer: str, subject: str) -> BeliefState:
         """Return the state in which ``observer`` sees ``subject``."""
-        return State(self._views[self._index[observer]][self._index[subject]])
+        return BeliefState(self._views[self._index[observer]][self._index[subject]])
 
     def up(self, time: float, name: str) -> None:
         """Record that a process started or restarted, with an empty view."""
@@ -224,7 +228,7 @@ class Spread:
         rumour.ended_at = time
         self._refresh_rumours(time)
 
-    def believe(self, time: float, observer: str, subject: str, state: State) -> None:
+    def believe(self, time: float, observer: str, subject: str, state: BeliefState) -> None:
         """Record a running member's new belief about another. Beliefs about itself are ignored."""
         if observer == subject or not self.is_running(observer) or subject not in self._index:
             return
@@ -236,9 +240,9 @@ class Spread:
         right = _RIGHT_OF_RUNNING if runs else _RIGHT_OF_ENDED
         self.right += right[state] - right[before]
         if runs and state != before:
-            if state is State.SUSPECT:
+            if state is BeliefState.SUSPECT:
                 self.suspicions += 1
-            elif state is State.FAILED:
+            elif state is BeliefState.FAILED:
                 self.declarations += 1
         rumour = self._open.get(at)
         if rumour is None:
@@ -251,9 +255,9 @@ class Spread:
         else:
             # Adjust the last point of the curve, instead of counting all members' beliefs again.
             _, suspecting, knowing, others = rumour.curve[-1]
-            if before == State.SUSPECT:
+            if before == BeliefState.SUSPECT:
                 suspecting -= 1
-            if state is State.SUSPECT:
+            if state is BeliefState.SUSPECT:
                 suspecting += 1
             gone = _GONE_OF_RUNNING if runs else _GONE_OF_ENDED
             knowing += gone[state] - gone[before]
@@ -266,7 +270,7 @@ class Spread:
         self._index[name] = at
         self._up.append(False)
         for row in self._views:
-            row.append(State.UNKNOWN)
+            row.append(BeliefState.UNKNOWN)
         self._views.append(bytearray(len(self._up)))
         # No belief about a member that has never run can be wrong.
         self.right += self._running
@@ -312,7 +316,7 @@ class Spread:
         ]
         gone = _GONE_OF_RUNNING if self._up[at] else _GONE_OF_ENDED
         knowing = sum(gone[state] for state in states)
-        rumour.draw(time, states.count(State.SUSPECT), knowing, len(states))
+        rumour.draw(time, states.count(BeliefState.SUSPECT), knowing, len(states))
 
     def _close_if_resolved(self, at: int, rumour: Rumour) -> None:
         """Close a rumour if it has been refuted or has reached every member."""

@@ -36,7 +36,7 @@ LOST: Final = -1.0
 _CLAIMS: Final = (Alive, Suspect, Dead, Broadcast, Announce)
 
 
-class Kind(IntEnum):
+class PacketKind(IntEnum):
     """The purpose of a packet. The page's scripts depend on these numbers."""
 
     PROBE = 0
@@ -59,33 +59,33 @@ class Journey:
         sent: The virtual time of sending, in seconds.
         source: The sender's name.
         target: The receiver's name.
-        kind: See :class:`Kind`.
+        kind: See :class:`PacketKind`.
         took: Seconds until arrival, or :data:`LOST`.
     """
 
     sent: float
     source: str
     target: str
-    kind: Kind
+    kind: PacketKind
     took: float = LOST
 
 
-def kind_of(data: bytes, sender: str, codec: Codec) -> Kind:
+def kind_of(data: bytes, sender: str, codec: Codec) -> PacketKind:
     """Classify a packet from ``sender``. A ping with piggybacked updates still counts as a ping."""
     try:
         messages = codec.unpack_untrusted(data)
     except DecodeError:
-        return Kind.OTHER
+        return PacketKind.OTHER
     for message in messages:
         if isinstance(message, Ping):
-            return Kind.PROBE if message.source == sender else Kind.INDIRECT
+            return PacketKind.PROBE if message.source == sender else PacketKind.INDIRECT
         if isinstance(message, Ack):
-            return Kind.PROBE
+            return PacketKind.PROBE
         if isinstance(message, IndirectPing | Nack):
-            return Kind.INDIRECT
+            return PacketKind.INDIRECT
     if any(isinstance(message, _CLAIMS) for message in messages):
-        return Kind.GOSSIP
-    return Kind.OTHER
+        return PacketKind.GOSSIP
+    return PacketKind.OTHER
 
 
 class Journeys:
@@ -134,7 +134,7 @@ class Journeys:
 
     def stream(self, time: float, source: str, target: str, *, arrives: bool) -> None:
         """Record stream activity. Its transit time is not in the trace and is not shown."""
-        self.all.append(Journey(time, source, target, Kind.STREAM, 0.0 if arrives else LOST))
+        self.all.append(Journey(time, source, target, PacketKind.STREAM, 0.0 if arrives else LOST))
 
 
 CALM_SECONDS: Final = 1.0
@@ -161,7 +161,7 @@ class BeliefChange(NamedTuple):
     belief: Belief
 
 
-class Fault(NamedTuple):
+class FaultNote(NamedTuple):
     """An action of the test, or a note in the trace."""
 
     time: float
@@ -187,7 +187,7 @@ class Story:
     def __init__(self) -> None:
         self.names: list[str] = []
         self.changes: list[ProcessChange | BeliefChange] = []
-        self.faults: list[Fault] = []
+        self.faults: list[FaultNote] = []
         self.spread = Spread()
         self.agreements: list[float] = []
         self.shares: list[tuple[float, float]] = []
@@ -262,7 +262,7 @@ class Story:
             self.changes.append(BeliefChange(time, node, belief))
             self.spread.believe(time, node, belief.subject, belief.state)
         else:
-            self.faults.append(Fault(time, node, text))
+            self.faults.append(FaultNote(time, node, text))
             return
         self._settle(time)
 

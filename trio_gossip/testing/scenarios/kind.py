@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     import random
     from collections.abc import Callable
 
-    from trio_gossip.testing.scenarios.step import Stage, Undo
+    from trio_gossip.testing.scenarios.step import ScenarioStage, Undo
 
 Act = TypeVar("Act", bound="Callable[..., Undo | None]")
 
@@ -30,7 +30,7 @@ class Excused(Enum):
 
 
 @attrs.frozen
-class Span:
+class ClosedInterval:
     """A closed interval from ``low`` to ``high``."""
 
     low: float
@@ -51,11 +51,11 @@ class Span:
         return f"{self.low:g} to {self.high:g}"
 
 
-def _span(pair: tuple[float, float] | Span) -> Span:
-    return pair if isinstance(pair, Span) else Span(*pair)
+def _span(pair: tuple[float, float] | ClosedInterval) -> ClosedInterval:
+    return pair if isinstance(pair, ClosedInterval) else ClosedInterval(*pair)
 
 
-NOTHING: Final = Span(0.0, 0.0)
+NOTHING: Final = ClosedInterval(0.0, 0.0)
 """The span of a parameter that a kind does not use."""
 
 STEP_SECONDS_MAX: Final = 3600.0
@@ -65,12 +65,12 @@ ANY_NUMBER: Final = 100_000
 """Maximum number of members for kinds that accept any number of them."""
 
 
-def _any_time(kind: Kind) -> Span:
-    return Span(0.0, STEP_SECONDS_MAX if kind.durations.high else 0.0)
+def _any_time(kind: StepKind) -> ClosedInterval:
+    return ClosedInterval(0.0, STEP_SECONDS_MAX if kind.durations.high else 0.0)
 
 
 @attrs.frozen(kw_only=True)
-class Kind:
+class StepKind:
     """A kind of step: a fault or an action that can be applied to a cluster.
 
     Each pair of numbers is a minimum and a maximum.
@@ -101,13 +101,15 @@ class Kind:
     about: str
     act: Callable[..., Undo | None]
     names: tuple[int, int] = (0, 0)
-    needs: Callable[[Stage, str], object] | None = None
-    amount: Span = attrs.field(default=NOTHING, converter=_span)
-    amounts: Span = attrs.field(
+    needs: Callable[[ScenarioStage, str], object] | None = None
+    amount: ClosedInterval = attrs.field(default=NOTHING, converter=_span)
+    amounts: ClosedInterval = attrs.field(
         default=attrs.Factory(lambda self: self.amount, takes_self=True), converter=_span
     )
-    durations: Span = attrs.field(default=NOTHING, converter=_span)
-    seconds: Span = attrs.field(default=attrs.Factory(_any_time, takes_self=True), converter=_span)
+    durations: ClosedInterval = attrs.field(default=NOTHING, converter=_span)
+    seconds: ClosedInterval = attrs.field(
+        default=attrs.Factory(_any_time, takes_self=True), converter=_span
+    )
     excused: Excused = Excused.NOBODY
     gentle_most: int = 3
     counts: bool = False
@@ -118,7 +120,7 @@ class Kind:
         """Return whether this kind excuses no false positives."""
         return self.excused is Excused.NOBODY
 
-    def begin(self, stage: Stage, step: Step) -> Undo | None:
+    def begin(self, stage: ScenarioStage, step: Step) -> Undo | None:
         """Apply a step of this kind, and return the function that ends it, if there is one.
 
         Raises:
@@ -166,19 +168,19 @@ class Theme:
     """A group of related kinds, in the order in which they were added.
 
     Args:
-        common: Default attributes of :class:`Kind`, which each kind may override.
+        common: Default attributes of :class:`StepKind`, which each kind may override.
 
     Attributes:
         kinds: The kinds added so far.
     """
 
     def __init__(self, **common: Any) -> None:
-        self.kinds: list[Kind] = []
+        self.kinds: list[StepKind] = []
         self._common = common
 
     def add(self, name: str, about: str, act: Callable[..., Undo | None], **others: Any) -> None:
-        """Add a kind. ``others`` are further attributes of :class:`Kind`."""
-        self.kinds.append(Kind(name=name, about=about, act=act, **(self._common | others)))
+        """Add a kind. ``others`` are further attributes of :class:`StepKind`."""
+        self.kinds.append(StepKind(name=name, about=about, act=act, **(self._common | others)))
 
     def kind(self, name: str, about: str, **others: Any) -> Callable[[Act], Act]:
         """Return a decorator that adds a kind with the decorated function as its ``act``."""

@@ -17,7 +17,7 @@ from trio_gossip.testing.scenarios.kinds import KINDS
 from trio_gossip.testing.scenarios.kinds.hostile import NEED_PACKETS
 from trio_gossip.testing.scenarios.kinds.keys import hand_over_files
 from trio_gossip.testing.scenarios.scenario import REST_SECONDS
-from trio_gossip.testing.scenarios.step import SkipStep, Stage
+from trio_gossip.testing.scenarios.step import ScenarioStage, SkipStep
 from trio_gossip.testing.simulation.simulation import Simulation
 
 if TYPE_CHECKING:
@@ -136,7 +136,7 @@ class Playing:
             **attrs.asdict(scenario.links, recurse=False),
         )
         self.report = Report(scenario.seed, scenario.nodes)
-        self.stage = Stage(self.simulation, scenario.names, scenario.config_of)
+        self.stage = ScenarioStage(self.simulation, scenario.names, scenario.config_of)
         self.checkers = attach(self.simulation, self.report.findings, checkers)
         if hostile or any(step.kind in NEED_PACKETS for step in scenario.steps):
             self.simulation.observe(self.stage.recorder)

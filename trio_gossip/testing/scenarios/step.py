@@ -1,4 +1,4 @@
-"""The steps of a scenario, and the :class:`Stage` (the simulated cluster) that they act on."""
+"""The steps of a scenario, and the :class:`ScenarioStage` (the simulated cluster) they act on."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ class Recorder(Observer):
         self.packets.append((data, process, address))
 
 
-class Stage:
+class ScenarioStage:
     """A simulation, together with the scenario's members and the state that its steps share.
 
     Attributes:

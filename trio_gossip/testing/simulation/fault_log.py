@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from trio_gossip.testing.simulation.links import LinkFaults, Links
-    from trio_gossip.testing.simulation.process import Schedule
+    from trio_gossip.testing.simulation.process import EventQueue
 
 LOSS_MILD: Final = 0.05
 """Highest packet loss rate that is not logged as a link fault."""
@@ -51,7 +51,7 @@ class FaultLog:
     reordering. Starts and graceful leaves are not logged either.
     """
 
-    def __init__(self, schedule: Schedule) -> None:
+    def __init__(self, schedule: EventQueue) -> None:
         self._schedule = schedule
         self._active: dict[tuple[str, str], FaultRecord] = {}
         self._ended: deque[FaultRecord] = deque(maxlen=FAULTS_KEPT)
@@ -138,7 +138,7 @@ class Excuses:
     the suspicions that have already started run their course.
     """
 
-    def __init__(self, schedule: Schedule) -> None:
+    def __init__(self, schedule: EventQueue) -> None:
         self._schedule = schedule
         self._everybody = -1.0
         self._members: dict[str, float] = {}

@@ -332,7 +332,7 @@ get no response, and are retried after 1 s, 3 s, 7 s and so on.
 """
 
 
-class Evidence:
+class KernelRefusals:
     """A model of the refusals that a host's kernel sends when no process is listening.
 
     The host of a killed process refuses every connection attempt, and refuses packets at a limited

@@ -36,7 +36,7 @@ EVENTS_KEPT_MAX: Final = 100_000
 """Maximum number of events that a process keeps for tests to inspect. The oldest are dropped."""
 
 
-class Schedule:
+class EventQueue:
     """A discrete-event queue. Actions run in time order, and ties run in scheduling order."""
 
     __slots__ = ("_heap", "_order", "now", "steps")

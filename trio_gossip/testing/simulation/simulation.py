@@ -35,7 +35,7 @@ from trio_gossip.testing.simulation.arguments import (
 from trio_gossip.testing.simulation.fault_log import Excuses, FaultLog
 from trio_gossip.testing.simulation.links import LinkFaults, Links
 from trio_gossip.testing.simulation.observers import Hooks, Observer, WatchedTable
-from trio_gossip.testing.simulation.process import Process, Schedule
+from trio_gossip.testing.simulation.process import EventQueue, Process
 from trio_gossip.testing.simulation.runtime import Runtime, SealedRuntime
 from trio_gossip.testing.simulation.sharing import SharedTable, TableBase
 from trio_gossip.testing.trace import Trace
@@ -96,7 +96,7 @@ class Simulation:
         self.trace = Trace(keep=0) if trace is None else trace
         self.processes: dict[str, Process] = {}
         self.graves: list[Process] = []
-        self.schedule = Schedule()
+        self.schedule = EventQueue()
         self.links = Links(random.Random(f"{seed} links"), LinkFaults(**faults))
         self.excuses = Excuses(self.schedule)
         self.befallen = FaultLog(self.schedule)

@@ -23,7 +23,7 @@ from trio_gossip._process.fork import register_fork_hooks
 from trio_gossip._util.token_bucket import TokenBucket
 from trio_gossip_transports._encrypted.sealing.base import Opened, Trouble
 from trio_gossip_transports._encrypted.sealing.receivers import NONCE_BYTES, Receivers
-from trio_gossip_transports._encrypted.sealing.senders import BOOT_BYTES, Sender, Senders
+from trio_gossip_transports._encrypted.sealing.senders import BOOT_BYTES, Senders, SenderSession
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -233,7 +233,7 @@ class NativeSealer:
         self._proven.move_to_end(token)
         return Opened([plain], [])
 
-    def _cipher_of(self, sender: Sender, key_id: bytes) -> AESGCM | None:
+    def _cipher_of(self, sender: SenderSession, key_id: bytes) -> AESGCM | None:
         key = self._ring.find(key_id)
         if key is None:
             return None

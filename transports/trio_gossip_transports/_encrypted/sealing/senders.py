@@ -29,7 +29,7 @@ evicted (``newcomers_forgotten``).
 
 
 @attrs.define(eq=False)
-class Sender:
+class SenderSession:
     """The session of one sender, identified by its boot ID."""
 
     token: bytes = attrs.field(repr=False)
@@ -50,25 +50,25 @@ class Senders:
 
     def __init__(self, counts: Counter[str]) -> None:
         self._counts = counts
-        self.proven: OrderedDict[bytes, Sender] = OrderedDict()
+        self.proven: OrderedDict[bytes, SenderSession] = OrderedDict()
         """Confirmed senders by token. The sealer's hot path reads and reorders this directly."""
-        self._newcomers: OrderedDict[bytes, Sender] = OrderedDict()
-        self._by_boot: dict[bytes, Sender] = {}
+        self._newcomers: OrderedDict[bytes, SenderSession] = OrderedDict()
+        self._by_boot: dict[bytes, SenderSession] = {}
 
     def __len__(self) -> int:
         return len(self._by_boot)
 
-    def newcomer(self, token: bytes) -> Sender | None:
+    def newcomer(self, token: bytes) -> SenderSession | None:
         """Return the unconfirmed sender with this token, or None."""
         return self._newcomers.get(token)
 
-    def of_boot(self, boot: bytes) -> Sender | None:
+    def of_boot(self, boot: bytes) -> SenderSession | None:
         """Return the sender with this boot ID, or None."""
         return self._by_boot.get(boot)
 
-    def admit(self, token: bytes, boot: bytes, label: bytes) -> Sender:
+    def admit(self, token: bytes, boot: bytes, label: bytes) -> SenderSession:
         """Add a sender as a newcomer, and return its session."""
-        sender = Sender(token, boot + label)
+        sender = SenderSession(token, boot + label)
         self._newcomers[token] = sender
         self._by_boot[boot] = sender
         self._counts["senders_admitted"] += 1
@@ -82,7 +82,7 @@ class Senders:
         if len(self.proven) > SENDERS_MAX:
             self._forget(self.proven.popitem(last=False)[1], "senders_forgotten")
 
-    def _forget(self, sender: Sender, counter: str) -> None:
+    def _forget(self, sender: SenderSession, counter: str) -> None:
         del self._by_boot[sender.tail[:BOOT_BYTES]]
         self._counts[counter] += 1
 

@@ -1,4 +1,4 @@
-""":class:`Inbox`: the receive queue shared by all TLS packet connections."""
+""":class:`PacketInbox`: the receive queue shared by all TLS packet connections."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ read, so packets back up at the senders, each of which drops its oldest.
 """
 
 
-class Inbox:
+class PacketInbox:
     """A bounded packet queue that follows the rules of :meth:`Transport.receive_packets`."""
 
     def __init__(self) -> None:

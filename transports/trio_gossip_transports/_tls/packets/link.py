@@ -10,7 +10,7 @@ import trio
 
 if TYPE_CHECKING:
     from trio_gossip._model.addresses import Address
-    from trio_gossip_transports._tls.packets.inbox import Inbox
+    from trio_gossip_transports._tls.packets.inbox import PacketInbox
     from trio_gossip_transports._tls.stream import TLSStream
 
 QUEUE_PACKETS_MAX: Final = 256
@@ -204,7 +204,7 @@ class PacketLink:
         return packets
 
     async def read(
-        self, stream: TLSStream, frames: FrameReader, early: list[bytes], inbox: Inbox
+        self, stream: TLSStream, frames: FrameReader, early: list[bytes], inbox: PacketInbox
     ) -> None:
         """Put each incoming packet in ``inbox`` until the peer closes the connection.
 

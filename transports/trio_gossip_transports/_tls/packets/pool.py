@@ -17,7 +17,7 @@ from trio_gossip._model.failures import DialFailure
 from trio_gossip._util.exports import exported_from
 from trio_gossip._util.logs import get_logger
 from trio_gossip.transport import Refused, classify_dial_error
-from trio_gossip_transports._tls.packets.inbox import Inbox
+from trio_gossip_transports._tls.packets.inbox import PacketInbox
 from trio_gossip_transports._tls.packets.link import (
     WRITE_SECONDS,
     FrameReader,
@@ -137,7 +137,7 @@ class PacketPool:
     def __init__(
         self, dial: Callable[[Address, str | None], Awaitable[TLSStream]], port: int
     ) -> None:
-        self.inbox = Inbox()
+        self.inbox = PacketInbox()
         self._dial = dial
         self._hello = frame(_HELLO + port.to_bytes(2, "big"))
         self._links = LinkTable(self._evicted)

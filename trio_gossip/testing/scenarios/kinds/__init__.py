@@ -18,7 +18,7 @@ from trio_gossip.testing.scenarios.kinds import (
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from trio_gossip.testing.scenarios.kind import Kind
+    from trio_gossip.testing.scenarios.kind import StepKind
 
 # Do not reorder: the scenario that a seed generates depends on this order.
 _THEMES: Final = (
@@ -28,7 +28,7 @@ _THEMES: Final = (
     *(work.FAILING, work.STATE, work.LARGE_BROADCASTS, replicas.HAZARDS),
 )
 
-KINDS: Final[Mapping[str, Kind]] = MappingProxyType(
+KINDS: Final[Mapping[str, StepKind]] = MappingProxyType(
     {kind.name: kind for theme in _THEMES for kind in theme.kinds}
 )
 """All kinds of steps, by name."""

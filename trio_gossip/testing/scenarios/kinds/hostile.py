@@ -26,7 +26,7 @@ from trio_gossip.codec.messages import (
     Suspect,
 )
 from trio_gossip.testing.scenarios.kind import Excused, Theme
-from trio_gossip.testing.scenarios.step import SkipStep, Stage
+from trio_gossip.testing.scenarios.step import ScenarioStage, SkipStep
 
 if TYPE_CHECKING:
     import random
@@ -53,7 +53,7 @@ _STEPS_AHEAD: Final = 3
 
 _MANY: Final[dict[str, Any]] = {
     "names": (1, 1),
-    "needs": Stage.running,
+    "needs": ScenarioStage.running,
     "amount": (1.0, 10_000.0),
     "amounts": (3.0, 40.0),
     "counts": True,
@@ -63,7 +63,7 @@ _MANY: Final[dict[str, Any]] = {
 EVIDENCE: Final = Theme(**_MANY, weight=0.7)
 """Forged accusations and nacks, aimed at the evidence detector."""
 
-PACKETS: Final = Theme(needs=Stage.present)
+PACKETS: Final = Theme(needs=ScenarioStage.present)
 """Packets that are malformed, meaningless, or from the wrong sender."""
 
 CLAIMS: Final = Theme(**_MANY)
@@ -86,7 +86,7 @@ def repeated(one: Callable[..., None]) -> Callable[..., None]:
             members.
     """
 
-    def act(stage: Stage, step: Step, victim: str, *others: str) -> None:
+    def act(stage: ScenarioStage, step: Step, victim: str, *others: str) -> None:
         rng = stage.rng(step)
 
         def now() -> None:
@@ -109,7 +109,7 @@ def repeated(one: Callable[..., None]) -> Callable[..., None]:
     excused=Excused.EVERYBODY,
 )
 @repeated
-def _false_words(stage: Stage, victim: Process, rng: random.Random) -> None:
+def _false_words(stage: ScenarioStage, victim: Process, rng: random.Random) -> None:
     """Inject an accusation with forged accusers, evidence and age.
 
     The accusers may be members, unknown names or the recipient itself. The accused is always a
@@ -143,7 +143,7 @@ def _false_words(stage: Stage, victim: Process, rng: random.Random) -> None:
 
 @EVIDENCE.kind("false-nacks", "a member receives this many forged nacks")
 @repeated
-def _false_nacks(stage: Stage, victim: Process, rng: random.Random) -> None:
+def _false_nacks(stage: ScenarioStage, victim: Process, rng: random.Random) -> None:
     """Inject a nack for the victim's latest indirect ping request, from a random member's
     address.
     """
@@ -179,7 +179,7 @@ def _injecting(name: str, about: str) -> Callable[[Callable[..., bytes | None]],
     """
 
     def decorate(make: Callable[..., bytes | None]) -> None:
-        def one(stage: Stage, victim: Process, rng: random.Random) -> None:
+        def one(stage: ScenarioStage, victim: Process, rng: random.Random) -> None:
             packet = make(stage, victim.name, rng)
             if packet is not None:
                 others = [name for name in stage.names if name != victim.name]
@@ -204,12 +204,12 @@ def _unless_valid(packet: bytes) -> bytes | None:
 
 
 @_injecting("garbage", "a member receives this many packets of random bytes")
-def _garbage(_stage: Stage, _victim: str, rng: random.Random) -> bytes | None:
+def _garbage(_stage: ScenarioStage, _victim: str, rng: random.Random) -> bytes | None:
     return _unless_valid(rng.randbytes(rng.randrange(_GARBAGE_BYTES)))
 
 
 @_injecting("cut-short", "a member receives this many recorded packets, truncated")
-def _cut_short(stage: Stage, _victim: str, rng: random.Random) -> bytes | None:
+def _cut_short(stage: ScenarioStage, _victim: str, rng: random.Random) -> bytes | None:
     if not stage.recorder.packets:
         return None
     packet, _, _ = rng.choice(stage.recorder.packets)
@@ -217,7 +217,7 @@ def _cut_short(stage: Stage, _victim: str, rng: random.Random) -> bytes | None:
 
 
 @_injecting("bit-flips", "a member receives this many recorded packets with one bit flipped")
-def _flipped(stage: Stage, _victim: str, rng: random.Random) -> bytes | None:
+def _flipped(stage: ScenarioStage, _victim: str, rng: random.Random) -> bytes | None:
     if not stage.recorder.packets:
         return None
     packet, _, _ = rng.choice(stage.recorder.packets)
@@ -233,7 +233,7 @@ def _flipped(stage: Stage, _victim: str, rng: random.Random) -> bytes | None:
 @_injecting(
     "later-version", "a member receives this many packets with an unknown version or message code"
 )
-def _later_version(_stage: Stage, victim: str, rng: random.Random) -> bytes | None:
+def _later_version(_stage: ScenarioStage, victim: str, rng: random.Random) -> bytes | None:
     if rng.random() < 0.5:
         packet = bytearray(pack(Ping(rng.getrandbits(32), victim, "stranger")))
         packet[1] = rng.randint(2, 23)
@@ -243,12 +243,12 @@ def _later_version(_stage: Stage, victim: str, rng: random.Random) -> bytes | No
 
 
 @_injecting("oversized", "a member receives this many packets over the maximum size")
-def _oversized(_stage: Stage, _victim: str, rng: random.Random) -> bytes | None:
+def _oversized(_stage: ScenarioStage, _victim: str, rng: random.Random) -> bytes | None:
     return bytes(PACKET_BYTES_MAX + rng.randint(1, 100))
 
 
 @_injecting("implausible", "a member receives this many accusations with implausible incarnations")
-def _implausible(stage: Stage, victim: str, rng: random.Random) -> bytes | None:
+def _implausible(stage: ScenarioStage, victim: str, rng: random.Random) -> bytes | None:
     """Build an accusation far above any incarnation that a member, even the victim, can reach."""
     low = 2_000_000_000 + INCARNATION_JUMP_MAX
     incarnation = rng.choice((low, 2**40, 2**50, INCARNATION_MAX))
@@ -260,7 +260,7 @@ def _implausible(stage: Stage, victim: str, rng: random.Random) -> bytes | None:
 
 
 @_injecting("forged-answers", "a member receives this many unsolicited acks and nacks")
-def _forged_answer(_stage: Stage, _victim: str, rng: random.Random) -> bytes | None:
+def _forged_answer(_stage: ScenarioStage, _victim: str, rng: random.Random) -> bytes | None:
     number = rng.getrandbits(32)
     return pack(Ack(number) if rng.random() < 0.5 else Nack(number))
 
@@ -269,7 +269,7 @@ def _forged_answer(_stage: Stage, _victim: str, rng: random.Random) -> bytes | N
     "foreign-pings",
     "a member receives this many misdirected pings and ping-reqs from an unknown peer",
 )
-def _foreign_ping(stage: Stage, _victim: str, rng: random.Random) -> bytes | None:
+def _foreign_ping(stage: ScenarioStage, _victim: str, rng: random.Random) -> bytes | None:
     number = rng.getrandbits(32)
     if rng.random() < 0.5:
         return pack(Ping(number, rng.choice(stage.names), "stranger"))
@@ -286,7 +286,7 @@ def _foreign_ping(stage: Stage, _victim: str, rng: random.Random) -> bytes | Non
     counts=True,
     durations=(0.0, 10.0),
 )
-def _replay(stage: Stage, step: Step) -> None:
+def _replay(stage: ScenarioStage, step: Step) -> None:
     """Replay recorded packets with their original source and destination."""
     rng = stage.rng(step)
     simulation = stage.simulation
@@ -316,7 +316,7 @@ def _replay(stage: Stage, step: Step) -> None:
     weight=1.6,
 )
 @repeated
-def _twin(stage: Stage, recipient: Process, rng: random.Random, subject: str) -> None:
+def _twin(stage: ScenarioStage, recipient: Process, rng: random.Random, subject: str) -> None:
     """Inject a claim that ``subject`` is alive at another address.
 
     The real member still answers at its own address, so the only effect must be a report of the
@@ -334,7 +334,7 @@ def _twin(stage: Stage, recipient: Process, rng: random.Random, subject: str) ->
     "the first member receives a forged claim that the third suspects the second",
     names=(3, 3),
 )
-def _slander(stage: Stage, _step: Step, recipient: str, subject: str, accuser: str) -> None:
+def _slander(stage: ScenarioStage, _step: Step, recipient: str, subject: str, accuser: str) -> None:
     """Inject a false suspicion, which ``subject`` has to refute."""
     held = stage.present(recipient).engine.member(subject)
     if held is None or held.state is not MemberState.ALIVE:
@@ -359,7 +359,7 @@ def _slander(stage: Stage, _step: Step, recipient: str, subject: str, accuser: s
     weight=1.5,
 )
 @repeated
-def _hearsay(stage: Stage, victim: Process, rng: random.Random) -> None:
+def _hearsay(stage: ScenarioStage, victim: Process, rng: random.Random) -> None:
     """Inject a stale or false claim about a member that is in the victim's table.
 
     Even an unencrypted cluster must tolerate such claims, because links duplicate and delay

@@ -17,7 +17,7 @@ from trio_gossip.testing.scenarios.step import SkipStep
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from trio_gossip.testing.scenarios.step import Stage, Step, Undo
+    from trio_gossip.testing.scenarios.step import ScenarioStage, Step, Undo
     from trio_gossip.testing.simulation.process import Process
     from trio_gossip.testing.simulation.sealing import NodeSeal, Sealing
 
@@ -41,13 +41,13 @@ def _seal_of(process: Process) -> NodeSeal:
     return process.seal
 
 
-def _sealing(stage: Stage) -> Sealing:
+def _sealing(stage: ScenarioStage) -> Sealing:
     if stage.simulation.sealing is None:
         raise SkipStep("the cluster is not sealed")
     return stage.simulation.sealing
 
 
-def _run_rotation(stage: Stage, name: str, secret: bytes, pause: float) -> Iterator[float]:
+def _run_rotation(stage: ScenarioStage, name: str, secret: bytes, pause: float) -> Iterator[float]:
     """Simulate an operator who rotates keys: install the new key, use it, then remove the old keys.
 
     After any failure, the operator starts again from ``install``. If its member goes away, the
@@ -93,7 +93,7 @@ def _run_rotation(stage: Stage, name: str, secret: bytes, pause: float) -> Itera
     _sealing(stage).hand_out([secret])
 
 
-def _operator(stage: Stage, name: str, known: set[str]) -> Process | None:
+def _operator(stage: ScenarioStage, name: str, known: set[str]) -> Process | None:
     """Choose the member to run a key operation on: ``name``, or another with this cluster's keys.
 
     A key change must reach every member, and only the members in the chosen member's table are
@@ -110,7 +110,7 @@ def _operator(stage: Stage, name: str, known: set[str]) -> Process | None:
     return None
 
 
-def hand_over_files(stage: Stage) -> None:
+def hand_over_files(stage: ScenarioStage) -> None:
     """Restart locked-out members with the other members' key file, as a human operator would have
     to.
 
@@ -154,7 +154,7 @@ def _both(first: Undo, second: Undo) -> Undo:
     names=(1, 1),
     gentle_most=4,
 )
-def _rotate(stage: Stage, step: Step, name: str) -> Undo:
+def _rotate(stage: ScenarioStage, step: Step, name: str) -> Undo:
     """Start a key rotation.
 
     The step is skipped during another rotation, and while members have incompatible keys, because
@@ -189,7 +189,7 @@ def _rotate(stage: Stage, step: Step, name: str) -> Undo:
 @ROTATIONS.kind(
     "rotate-while-crashed", "like rotate-keys, while a second member is down", gentle_most=2
 )
-def _while_crashed(stage: Stage, step: Step, operator: str, away: str) -> Undo:
+def _while_crashed(stage: ScenarioStage, step: Step, operator: str, away: str) -> Undo:
     """Rotate keys while ``away`` is down. That member restarts with its old keys."""
     stage.present(operator)
     stage.may_crash(away)
@@ -203,7 +203,7 @@ def _while_crashed(stage: Stage, step: Step, operator: str, away: str) -> Undo:
     "like rotate-keys, while a second member is partitioned from all others",
     excused=Excused.EVERYBODY,
 )
-def _while_cut_off(stage: Stage, step: Step, operator: str, away: str) -> Undo:
+def _while_cut_off(stage: ScenarioStage, step: Step, operator: str, away: str) -> Undo:
     stage.running(away)
     end = _rotate(stage, step, operator)
     others = [name for name in stage.simulation.processes if name != away]
@@ -215,7 +215,7 @@ def _while_cut_off(stage: Stage, step: Step, operator: str, away: str) -> Undo:
     "like rotate-keys, while a second member is paused",
     excused=Excused.MEMBERS,
 )
-def _while_paused(stage: Stage, step: Step, operator: str, away: str) -> Undo:
+def _while_paused(stage: ScenarioStage, step: Step, operator: str, away: str) -> Undo:
     """Rotate keys while ``away`` is paused. On resuming, that member receives its whole backlog."""
     stage.present(operator)
     stage.present(away)
@@ -231,7 +231,7 @@ def _while_paused(stage: Stage, step: Step, operator: str, away: str) -> Undo:
     amounts=NOTHING,
     excused=Excused.MEMBERS,
 )
-def _wrong_file(stage: Stage, step: Step, name: str) -> Undo:
+def _wrong_file(stage: ScenarioStage, step: Step, name: str) -> Undo:
     sealing = _sealing(stage)
     stage.may_crash(name)
     stage.simulation.crash(name)

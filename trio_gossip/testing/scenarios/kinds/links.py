@@ -12,7 +12,7 @@ from trio_gossip.testing.scenarios.step import RELAYS_MIN, SkipStep
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator
 
-    from trio_gossip.testing.scenarios.step import Stage, Step, Undo
+    from trio_gossip.testing.scenarios.step import ScenarioStage, Step, Undo
 
 LOSS_MILD: Final = 0.1
 """Highest fraction of lost packets that must not cause any false positive."""
@@ -30,15 +30,15 @@ STREAMS: Final = Theme(amount=(0.0, 1.0), amounts=(0.1, 1.0), durations=(5.0, 40
 """Stream faults. Datagrams still work, so none of these alone excuses a false positive."""
 
 
-def _layer(field: str) -> Callable[[Stage, Step], Undo]:
+def _layer(field: str) -> Callable[[ScenarioStage, Step], Undo]:
     """Return an ``act`` that applies the step's amount to the fault ``field`` of all links."""
     return lambda stage, step: stage.layers.add(**{field: step.amount})
 
 
-def _mild_layer(field: str) -> Callable[[Stage, Step], Undo]:
+def _mild_layer(field: str) -> Callable[[ScenarioStage, Step], Undo]:
     """Return an ``act`` like :func:`_layer` that skips the step if total loss would not be mild."""
 
-    def act(stage: Stage, step: Step) -> Undo:
+    def act(stage: ScenarioStage, step: Step) -> Undo:
         loss = stage.layers.loss_with(**{field: step.amount})
         if loss > LOSS_MILD and not stage.may_err(step):
             raise SkipStep("too much is lost already")
@@ -97,7 +97,7 @@ PACKETS.add(
     amounts=(0.005, 0.05),
     gentle_most=2,
 )
-def _delay(stage: Stage, step: Step) -> Undo:
+def _delay(stage: ScenarioStage, step: Step) -> Undo:
     return stage.layers.add(latency=(step.amount / 2.0, step.amount))
 
 
@@ -126,7 +126,7 @@ PACKETS.add(
     amounts=(300.0, 1300.0),
     excused=Excused.EVERYBODY,
 )
-def _mtu(stage: Stage, step: Step) -> Undo:
+def _mtu(stage: ScenarioStage, step: Step) -> Undo:
     return stage.layers.add(mtu=int(step.amount))
 
 
@@ -137,11 +137,11 @@ def _mtu(stage: Stage, step: Step) -> Undo:
     amounts=(0.2, 0.9),
     gentle_most=1,
 )
-def _lossy_link(stage: Stage, step: Step, source: str, target: str) -> Undo:
+def _lossy_link(stage: ScenarioStage, step: Step, source: str, target: str) -> Undo:
     return stage.layers.add((source, target), loss=step.amount, tail=0.2)
 
 
-def _all_but(stage: Stage, names: Collection[str]) -> list[str]:
+def _all_but(stage: ScenarioStage, names: Collection[str]) -> list[str]:
     """Return all members except ``names``, including newcomers that steps have added."""
     return sorted({*stage.names, *stage.simulation.processes}.difference(names))
 
@@ -159,7 +159,7 @@ def both_ways(ours: Collection[str], theirs: Collection[str]) -> Iterator[tuple[
     excused=Excused.NOBODY,
     gentle_most=1,
 )
-def _one_way(stage: Stage, step: Step, source: str, target: str) -> Undo:
+def _one_way(stage: ScenarioStage, step: Step, source: str, target: str) -> Undo:
     if not stage.may_err(step):
         if stage.simulation.links.cut_pairs:
             raise SkipStep("another link is cut")
@@ -169,7 +169,7 @@ def _one_way(stage: Stage, step: Step, source: str, target: str) -> Undo:
 
 
 @CUTS.kind("halves", "the named members are partitioned from all others", names=(1, ANY_NUMBER))
-def isolate(stage: Stage, _step: Step, *ours: str) -> Undo:
+def isolate(stage: ScenarioStage, _step: Step, *ours: str) -> Undo:
     """Partition the named members from all others."""
     return stage.layers.cut(both_ways(ours, _all_but(stage, ours)))
 
@@ -182,12 +182,12 @@ CUTS.add("isolated", "one member is partitioned from all others", isolate)
     "the cluster is split in two, and only the first named member reaches both sides",
     names=(2, ANY_NUMBER),
 )
-def _bridge(stage: Stage, step: Step, _middle: str, *ours: str) -> Undo:
+def _bridge(stage: ScenarioStage, step: Step, _middle: str, *ours: str) -> Undo:
     return stage.layers.cut(both_ways(ours, _all_but(stage, step.names)))
 
 
 @CUTS.kind("ring", "each member reaches only its two neighbours", names=(0, 0))
-def _ring(stage: Stage, _step: Step) -> Undo:
+def _ring(stage: ScenarioStage, _step: Step) -> Undo:
     """Cut all links except those between neighbours in the order of their names."""
     cast = _all_but(stage, ())
     near = {(one, cast[at - 1]) for at, one in enumerate(cast)}
@@ -196,12 +196,12 @@ def _ring(stage: Stage, _step: Step) -> Undo:
 
 
 @CUTS.kind("deaf", "one member receives nothing, but can still send")
-def _deaf(stage: Stage, _step: Step, victim: str) -> Undo:
+def _deaf(stage: ScenarioStage, _step: Step, victim: str) -> Undo:
     return stage.layers.cut((other, victim) for other in _all_but(stage, [victim]))
 
 
 @CUTS.kind("mute", "one member can receive, but nothing that it sends arrives")
-def _mute(stage: Stage, _step: Step, victim: str) -> Undo:
+def _mute(stage: ScenarioStage, _step: Step, victim: str) -> Undo:
     return stage.layers.cut((victim, other) for other in _all_but(stage, [victim]))
 
 
@@ -213,7 +213,7 @@ def _mute(stage: Stage, _step: Step, victim: str) -> Undo:
     excused=Excused.NOBODY,
     gentle_most=2,
 )
-def _clog(stage: Stage, step: Step, victim: str) -> Undo:
+def _clog(stage: ScenarioStage, step: Step, victim: str) -> Undo:
     simulation = stage.simulation
     pairs = [(victim, other) for other in _all_but(stage, [victim])]
     simulation.links.clog(pairs, simulation.now + step.seconds)
@@ -226,7 +226,7 @@ def _clog(stage: Stage, step: Step, victim: str) -> Undo:
     names=(1, ANY_NUMBER),
     durations=(2.0, 20.0),
 )
-def _swizzle(stage: Stage, step: Step, *victims: str) -> Undo:
+def _swizzle(stage: ScenarioStage, step: Step, *victims: str) -> Undo:
     rng = stage.rng(step)
     simulation = stage.simulation
     for victim in victims:
@@ -249,7 +249,7 @@ STREAMS.add(
     "all idle streams are reset and this fraction of new ones is refused; 0 closes them cleanly",
     amounts=(0.0, 1.0),
 )
-def _firewall(stage: Stage, step: Step) -> Undo:
+def _firewall(stage: ScenarioStage, step: Step) -> Undo:
     """End all idle streams.
 
     With an amount of 0, they are closed cleanly, as by a proxy. Otherwise they are reset, as by a

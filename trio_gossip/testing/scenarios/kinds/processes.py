@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from trio_gossip._model.addresses import Address
 from trio_gossip.testing.scenarios.kind import ANY_NUMBER, Excused, Theme
 from trio_gossip.testing.scenarios.kinds.links import isolate
-from trio_gossip.testing.scenarios.step import STORM_SECONDS, SkipStep, Stage, is_staying
+from trio_gossip.testing.scenarios.step import STORM_SECONDS, ScenarioStage, SkipStep, is_staying
 from trio_gossip.testing.simulation.simulation import WALL_CLOCK
 
 if TYPE_CHECKING:
@@ -40,10 +40,10 @@ CRAWL_INBOX: Final = 16
 _DOWN: Final = (0.05, 45.0)
 """Range of downtimes: from a restart that nobody notices to one after the member was reaped."""
 
-LIFECYCLE: Final = Theme(names=(1, 1), needs=Stage.may_crash)
+LIFECYCLE: Final = Theme(names=(1, 1), needs=ScenarioStage.may_crash)
 """Steps that end and start processes."""
 
-CLOCKS: Final = Theme(names=(1, 1), needs=Stage.running)
+CLOCKS: Final = Theme(names=(1, 1), needs=ScenarioStage.running)
 """Steps that pause or slow a process, or disturb its clock."""
 
 OUTAGES: Final = Theme(names=(1, 1))
@@ -53,14 +53,14 @@ lost or briefly silent.
 
 
 @LIFECYCLE.kind("crash", "a process crashes and does not restart", gentle_most=2, weight=1.5)
-def _crash(stage: Stage, _step: Step, name: str) -> None:
+def _crash(stage: ScenarioStage, _step: Step, name: str) -> None:
     stage.simulation.crash(name)
 
 
 @LIFECYCLE.kind(
     "restart", "a process crashes and restarts with a higher incarnation", durations=_DOWN
 )
-def _restart(stage: Stage, step: Step, name: str) -> Undo:
+def _restart(stage: ScenarioStage, step: Step, name: str) -> Undo:
     stage.simulation.crash(name)
     return lambda: stage.start(name, stage.rng(step))
 
@@ -71,7 +71,7 @@ def _restart(stage: Stage, step: Step, name: str) -> Undo:
     durations=_DOWN,
     excused=Excused.MEMBERS,
 )
-def _restart_lost(stage: Stage, step: Step, name: str) -> Undo:
+def _restart_lost(stage: ScenarioStage, step: Step, name: str) -> Undo:
     stage.simulation.crash(name)
     return lambda: stage.start(name, stage.rng(step), incarnation=1)
 
@@ -84,7 +84,7 @@ def _restart_lost(stage: Stage, step: Step, name: str) -> Undo:
     durations=_DOWN,
     excused=Excused.MEMBERS,
 )
-def _restart_back(stage: Stage, step: Step, name: str) -> Undo:
+def _restart_back(stage: ScenarioStage, step: Step, name: str) -> Undo:
     """Restart a member with its wall clock set back, which also affects replicated state."""
     stage.simulation.crash(name)
     simulation = stage.simulation
@@ -104,7 +104,7 @@ def _restart_back(stage: Stage, step: Step, name: str) -> Undo:
     durations=_DOWN,
     weight=0.7,
 )
-def _restart_high(stage: Stage, step: Step, name: str) -> Undo:
+def _restart_high(stage: ScenarioStage, step: Step, name: str) -> Undo:
     stage.simulation.crash(name)
 
     def undo() -> None:
@@ -121,7 +121,7 @@ def _restart_high(stage: Stage, step: Step, name: str) -> Undo:
     amounts=(8000.0, 9000.0),
     durations=_DOWN,
 )
-def _move(stage: Stage, step: Step, name: str) -> Undo:
+def _move(stage: ScenarioStage, step: Step, name: str) -> Undo:
     stage.simulation.crash(name)
 
     def undo() -> None:
@@ -143,7 +143,7 @@ def _move(stage: Stage, step: Step, name: str) -> Undo:
     amounts=(900.0, 1500.0),
     durations=_DOWN,
 )
-def _packet_limit(stage: Stage, step: Step, name: str) -> Undo:
+def _packet_limit(stage: ScenarioStage, step: Step, name: str) -> Undo:
     stage.simulation.crash(name)
     return lambda: stage.start(name, stage.rng(step), packet_limit=int(step.amount))
 
@@ -154,7 +154,7 @@ def _packet_limit(stage: Stage, step: Step, name: str) -> Undo:
     durations=(5.0, 40.0),
     excused=Excused.MEMBERS,
 )
-def _alias(stage: Stage, step: Step, name: str) -> Undo:
+def _alias(stage: ScenarioStage, step: Step, name: str) -> Undo:
     simulation = stage.simulation
     address = simulation.processes[name].address
     stage.simulation.crash(name)
@@ -167,19 +167,19 @@ def _alias(stage: Stage, step: Step, name: str) -> Undo:
 
 
 @LIFECYCLE.kind(
-    "leave", "a member leaves gracefully and exits", needs=Stage.may_leave, gentle_most=2
+    "leave", "a member leaves gracefully and exits", needs=ScenarioStage.may_leave, gentle_most=2
 )
-def _leave(stage: Stage, _step: Step, name: str) -> None:
+def _leave(stage: ScenarioStage, _step: Step, name: str) -> None:
     stage.simulation.leave(name)
 
 
 @LIFECYCLE.kind(
     "leave-rejoin",
     "a member leaves, and a new process with the same name joins",
-    needs=Stage.may_leave,
+    needs=ScenarioStage.may_leave,
     durations=_DOWN,
 )
-def _rejoin(stage: Stage, step: Step, name: str) -> Undo:
+def _rejoin(stage: ScenarioStage, step: Step, name: str) -> Undo:
     stage.simulation.leave(name)
 
     def undo() -> None:
@@ -195,10 +195,10 @@ def _rejoin(stage: Stage, step: Step, name: str) -> Undo:
 @LIFECYCLE.kind(
     "come-back",
     "a member leaves, and the same process joins again",
-    needs=Stage.may_leave,
+    needs=ScenarioStage.may_leave,
     durations=_DOWN,
 )
-def _come_back(stage: Stage, step: Step, name: str) -> Undo:
+def _come_back(stage: ScenarioStage, step: Step, name: str) -> Undo:
     process = stage.running(name)
     stage.simulation.command(name, "leave")  # unlike leave(), this does not end the process
 
@@ -217,7 +217,7 @@ def _come_back(stage: Stage, step: Step, name: str) -> Undo:
     durations=(1.0, 20.0),
     excused=Excused.EVERYBODY,
 )
-def _mass_restart(stage: Stage, step: Step, *names: str) -> Undo:
+def _mass_restart(stage: ScenarioStage, step: Step, *names: str) -> Undo:
     """Crash the members at random times, and restart them in the same order when the step ends."""
     rng = stage.rng(step)
     gone: list[str] = []
@@ -240,7 +240,7 @@ def _mass_restart(stage: Stage, step: Step, *names: str) -> Undo:
 @LIFECYCLE.kind(
     "join-storm",
     "this many newcomers join through one member, and leave at the end",
-    needs=Stage.present,
+    needs=ScenarioStage.present,
     amount=(1.0, STORM_MAX),
     amounts=(4.0, 16.0),
     counts=True,
@@ -248,7 +248,7 @@ def _mass_restart(stage: Stage, step: Step, *names: str) -> Undo:
     gentle_most=1,
     weight=0.7,
 )
-def _storm(stage: Stage, step: Step, seed: str) -> Undo:
+def _storm(stage: ScenarioStage, step: Step, seed: str) -> Undo:
     return stage.invite(step, seed, "j")
 
 
@@ -259,7 +259,7 @@ def _storm(stage: Stage, step: Step, seed: str) -> Undo:
     durations=(0.05, PAUSE_MILD_SECONDS),
     weight=1.5,
 )
-def pause(stage: Stage, _step: Step, name: str) -> Undo:
+def pause(stage: ScenarioStage, _step: Step, name: str) -> Undo:
     """Pause a process for the duration of the step."""
     process = stage.running(name)
     if not process.can_run:
@@ -290,7 +290,7 @@ CLOCKS.add(
     durations=(2.0, 20.0),
     gentle_most=2,
 )
-def _slow(stage: Stage, step: Step, name: str) -> Undo:
+def _slow(stage: ScenarioStage, step: Step, name: str) -> Undo:
     process = stage.running(name)
     if not process.can_run and not stage.may_err(step):
         raise SkipStep(f"{name} is paused or slow already")
@@ -305,7 +305,7 @@ def _slow(stage: Stage, step: Step, name: str) -> Undo:
     durations=(2.0, 30.0),
     excused=Excused.EVERYBODY,
 )
-def _crawl(stage: Stage, step: Step, name: str) -> Undo:
+def _crawl(stage: ScenarioStage, step: Step, name: str) -> Undo:
     process = stage.running(name)
     before = process.inbox_limit
     process.inbox_limit = min(before, CRAWL_INBOX)
@@ -324,7 +324,7 @@ def _crawl(stage: Stage, step: Step, name: str) -> Undo:
     amount=(0.0, 1e6),
     amounts=(0.05, 3600.0),
 )
-def _jump(stage: Stage, step: Step, name: str) -> None:
+def _jump(stage: ScenarioStage, step: Step, name: str) -> None:
     stage.simulation.skew(name, jump=step.amount)
 
 
@@ -335,7 +335,7 @@ def _jump(stage: Stage, step: Step, name: str) -> None:
     amounts=(0.8, 1.25),
     durations=(5.0, 40.0),
 )
-def _drift(stage: Stage, step: Step, name: str) -> Undo:
+def _drift(stage: ScenarioStage, step: Step, name: str) -> Undo:
     process = stage.running(name)
     if process.clock_rate != 1.0:
         raise SkipStep(f"the clock of {name} drifts already")
@@ -368,19 +368,19 @@ OUTAGES.add(
 @OUTAGES.kind(
     "host-gone",
     "a member's host goes down and stops responding entirely",
-    needs=Stage.may_crash,
+    needs=ScenarioStage.may_crash,
     gentle_most=1,
 )
-def _host_gone(stage: Stage, _step: Step, name: str) -> None:
+def _host_gone(stage: ScenarioStage, _step: Step, name: str) -> None:
     stage.simulation.crash(name, host=True)
 
 
 @OUTAGES.kind(
     "reboot",
     "a member's host goes down, and comes back with a new process",
-    needs=Stage.may_crash,
+    needs=ScenarioStage.may_crash,
     durations=_DOWN,
 )
-def _reboot(stage: Stage, step: Step, name: str) -> Undo:
+def _reboot(stage: ScenarioStage, step: Step, name: str) -> Undo:
     stage.simulation.crash(name, host=True)
     return lambda: stage.start(name, stage.rng(step))

@@ -32,7 +32,7 @@ from trio_gossip.codec.messages import (
 from trio_gossip.testing.checkers.delivery import sealed
 from trio_gossip.testing.scenarios.kind import Theme
 from trio_gossip.testing.scenarios.kinds.hostile import UNKNOWN_PEER, pack, repeated
-from trio_gossip.testing.scenarios.step import SkipStep, Stage
+from trio_gossip.testing.scenarios.step import ScenarioStage, SkipStep
 
 if TYPE_CHECKING:
     import random
@@ -70,13 +70,13 @@ _CHUNK_BYTES: Final = 100_000
 Conversation: TypeAlias = "Callable[[Process, random.Random], list[Frame]]"
 
 
-def _running_unencrypted(stage: Stage, name: str) -> None:
+def _running_unencrypted(stage: ScenarioStage, name: str) -> None:
     stage.running(name)
     if stage.simulation.sealing is not None:
         raise SkipStep("strangers cannot speak")
 
 
-STREAMS: Final = Theme(names=(1, 1), needs=Stage.running)
+STREAMS: Final = Theme(names=(1, 1), needs=ScenarioStage.running)
 """Streams that violate the protocol."""
 
 COUNTED: Final = Theme(
@@ -92,7 +92,7 @@ COUNTED: Final = Theme(
 able to count it.
 """
 
-ATTACKS: Final = Theme(names=(1, 1), needs=Stage.present, gentle_most=1)
+ATTACKS: Final = Theme(names=(1, 1), needs=ScenarioStage.present, gentle_most=1)
 """Multi-part attacks on a member that is present. A gentle scenario has at most one of each."""
 
 
@@ -100,7 +100,7 @@ ATTACKS: Final = Theme(names=(1, 1), needs=Stage.present, gentle_most=1)
 
 
 def _open_stream(
-    stage: Stage, victim: Process, frames: Sequence[Frame | bytes], *, breaks: bool = False
+    stage: ScenarioStage, victim: Process, frames: Sequence[Frame | bytes], *, breaks: bool = False
 ) -> None:
     """Open a stream to ``victim`` and send frames one by one. Then reset the stream or go silent.
 
@@ -190,7 +190,7 @@ _BROKEN: Final[tuple[Conversation, ...]] = (
     durations=(0.0, 10.0),
 )
 @repeated
-def _forged_streams(stage: Stage, victim: Process, rng: random.Random) -> None:
+def _forged_streams(stage: ScenarioStage, victim: Process, rng: random.Random) -> None:
     _open_stream(stage, victim, rng.choice(_BROKEN)(victim, rng), breaks=True)
 
 
@@ -204,7 +204,7 @@ def _forged_streams(stage: Stage, victim: Process, rng: random.Random) -> None:
     weight=0.7,
 )
 @repeated
-def _half_streams(stage: Stage, victim: Process, rng: random.Random) -> None:
+def _half_streams(stage: ScenarioStage, victim: Process, rng: random.Random) -> None:
     opening, records = _table(rng)
     frames: list[Frame] = [opening, SyncMembers(records)]
     _open_stream(stage, victim, frames[: rng.randint(0, 2)], breaks=rng.random() < 0.5)
@@ -213,11 +213,11 @@ def _half_streams(stage: Stage, victim: Process, rng: random.Random) -> None:
 @STREAMS.kind(
     "held-tables",
     "unknown peers send a member several large tables at once, and never finish them",
-    needs=Stage.present,
+    needs=ScenarioStage.present,
     gentle_most=1,
     weight=0.1,
 )
-def _held_tables(stage: Stage, step: Step, name: str) -> None:
+def _held_tables(stage: ScenarioStage, step: Step, name: str) -> None:
     victim = stage.running(name)
     size = min(victim.config.members_max, HELD_RECORDS)
     rng = stage.rng(step)
@@ -230,7 +230,7 @@ def _held_tables(stage: Stage, step: Step, name: str) -> None:
 # -- input that is rejected and counted -------------------------------------------------
 
 
-def _deliver_forged(stage: Stage, victim: Process, packet: bytes) -> None:
+def _deliver_forged(stage: ScenarioStage, victim: Process, packet: bytes) -> None:
     """Deliver a forged packet that the victim must reject, and that therefore excuses nothing."""
     simulation = stage.simulation
     simulation.injected["refusable"] += 1
@@ -246,7 +246,7 @@ def _fake_alive(victim: Process, incarnation: int, versions: bytes) -> bytes:
     "malformed", "a member receives this many packets with a single defect each", weight=0.7
 )
 @repeated
-def _malformed(stage: Stage, victim: Process, rng: random.Random) -> None:
+def _malformed(stage: ScenarioStage, victim: Process, rng: random.Random) -> None:
     packets = (
         _fake_alive(victim, 0, _VERSIONS),
         _fake_alive(victim, 1, _VERSIONS[:2]),
@@ -259,14 +259,14 @@ def _malformed(stage: Stage, victim: Process, rng: random.Random) -> None:
 
 @COUNTED.kind("false-conflicts", "a member receives this many forged reports of a name conflict")
 @repeated
-def _conflict(stage: Stage, victim: Process, _rng: random.Random) -> None:
+def _conflict(stage: ScenarioStage, victim: Process, _rng: random.Random) -> None:
     if victim.can_run:
         _deliver_forged(stage, victim, pack(Conflict(victim.name, victim.address, UNKNOWN_PEER)))
 
 
 @COUNTED.kind("long-frames", "unknown peers open this many streams that announce a 1 MiB frame")
 @repeated
-def _long_frame(stage: Stage, victim: Process, _rng: random.Random) -> None:
+def _long_frame(stage: ScenarioStage, victim: Process, _rng: random.Random) -> None:
     if victim.can_run:
         _open_stream(stage, victim, [frame_header(2 * FRAME_BYTES_MAX) + bytes(8)], breaks=True)
 
@@ -280,7 +280,7 @@ def _long_frame(stage: Stage, victim: Process, _rng: random.Random) -> None:
     durations=(8.0, 20.0),
     weight=0.7,
 )
-def _impostor(stage: Stage, step: Step, seed: str) -> Undo:
+def _impostor(stage: ScenarioStage, step: Step, seed: str) -> Undo:
     """Forge broadcasts in the name of a member that nobody knows yet.
 
     The real member then joins and sends its own broadcasts. It leaves when the step ends.
@@ -312,7 +312,7 @@ def _impostor(stage: Stage, step: Step, seed: str) -> Undo:
     "unknown peers send a member several large messages at once, and never finish them",
     weight=0.4,
 )
-def _held_messages(stage: Stage, _step: Step, name: str) -> None:
+def _held_messages(stage: ScenarioStage, _step: Step, name: str) -> None:
     victim = stage.running(name)
     size = min(victim.config.message_bytes_max, MESSAGE_BYTES)
     chunks = [

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip.testing.scenarios.kind import Excused, Theme
 from trio_gossip.testing.scenarios.kinds.links import isolate
-from trio_gossip.testing.scenarios.step import Stage
+from trio_gossip.testing.scenarios.step import ScenarioStage
 
 if TYPE_CHECKING:
     from trio_gossip.testing.scenarios.step import Step, Undo
@@ -25,7 +25,7 @@ HAZARDS: Final = Theme(
 """Steps whose amount is the error of the member's wall clock in seconds, until the step ends."""
 
 
-def _keep_and_delete(stage: Stage, step: Step, name: str) -> None:
+def _keep_and_delete(stage: ScenarioStage, step: Step, name: str) -> None:
     """Write one shared key that is never deleted, and another that is deleted immediately."""
     kept = f"kept {name} {step.at!r}"
     passing = f"passing {name} {step.at!r}"
@@ -34,7 +34,7 @@ def _keep_and_delete(stage: Stage, step: Step, name: str) -> None:
             stage.simulation.write(name, key, value, shared=True)
 
 
-def _correct_clock(stage: Stage, name: str) -> None:
+def _correct_clock(stage: ScenarioStage, name: str) -> None:
     if name in stage.simulation.processes:
         stage.simulation.set_clock(name, 0.0)
 
@@ -42,9 +42,9 @@ def _correct_clock(stage: Stage, name: str) -> None:
 @HAZARDS.kind(
     "wrong-clock",
     "a member writes and deletes shared keys on a wall clock that is this many seconds ahead",
-    needs=Stage.present,
+    needs=ScenarioStage.present,
 )
-def _wrong_clock(stage: Stage, step: Step, name: str) -> Undo:
+def _wrong_clock(stage: ScenarioStage, step: Step, name: str) -> Undo:
     stage.simulation.set_clock(name, step.amount)
     _keep_and_delete(stage, step, name)
     return lambda: _correct_clock(stage, name)
@@ -53,10 +53,10 @@ def _wrong_clock(stage: Stage, step: Step, name: str) -> Undo:
 @HAZARDS.kind(
     "lone-restart",
     "like wrong-clock, but after a restart in isolation; the member joins when the step ends",
-    needs=Stage.may_crash,
+    needs=ScenarioStage.may_crash,
     excused=Excused.EVERYBODY,
 )
-def _lone_restart(stage: Stage, step: Step, name: str) -> Undo:
+def _lone_restart(stage: ScenarioStage, step: Step, name: str) -> Undo:
     simulation = stage.simulation
     simulation.crash(name)
     mend = isolate(stage, step, name)

@@ -12,7 +12,7 @@ from trio_gossip._model.members import META_BYTES_MAX, Versions
 from trio_gossip.testing.checkers.delivery import sealed
 from trio_gossip.testing.checkers.inside import packet_limit_of
 from trio_gossip.testing.scenarios.kind import ANY_NUMBER, Theme
-from trio_gossip.testing.scenarios.step import Stage
+from trio_gossip.testing.scenarios.step import ScenarioStage
 
 if TYPE_CHECKING:
     from trio_gossip.testing.scenarios.step import Step, Undo
@@ -46,22 +46,22 @@ _JOBS: Final = 2
 _OTHER_VERSION: Final = Versions(user_min=7, user_max=7, user=7)
 _NOBODY: Final = Address("nobody", 7946)
 
-WORK: Final = Theme(names=(1, 1), needs=Stage.present)
+WORK: Final = Theme(names=(1, 1), needs=ScenarioStage.present)
 """Ordinary application activity."""
 
-FAILING: Final = Theme(names=(2, 2), needs=Stage.present, gentle_most=2)
+FAILING: Final = Theme(names=(2, 2), needs=ScenarioStage.present, gentle_most=2)
 """Commands that fail. The caller must get an error, and no other member should be affected."""
 
-STATE: Final = Theme(names=(1, 1), needs=Stage.present, gentle_most=12)
+STATE: Final = Theme(names=(1, 1), needs=ScenarioStage.present, gentle_most=12)
 """Writes to replicated state. They are harmless, so gentle scenarios keep all that are drawn."""
 
-LARGE_BROADCASTS: Final = Theme(names=(1, 3), needs=Stage.present, gentle_most=8)
+LARGE_BROADCASTS: Final = Theme(names=(1, 3), needs=ScenarioStage.present, gentle_most=8)
 """Broadcasts larger than a packet, which are announced and then fetched by stream. Also
 harmless.
 """
 
 
-def _payload(stage: Stage, mark: str, size: int) -> bytes:
+def _payload(stage: ScenarioStage, mark: str, size: int) -> bytes:
     """Return a checksummed payload of ``size`` bytes, unique to ``mark`` if it is long enough."""
     return sealed(f"{mark} {stage.simulation.seed} ".encode(), size)
 
@@ -73,7 +73,7 @@ def _mark(step: Step) -> str:
 # -- ordinary work ----------------------------------------------------------------------
 
 
-def _try_broadcast(stage: Stage, name: str, payload: bytes) -> None:
+def _try_broadcast(stage: ScenarioStage, name: str, payload: bytes) -> None:
     """Broadcast a payload. A broadcast over the member's rate limit is rejected and not sent."""
     with suppress(BroadcastRateError):
         stage.simulation.do(name, "broadcast", payload)
@@ -87,7 +87,7 @@ def _try_broadcast(stage: Stage, name: str, payload: bytes) -> None:
     gentle_most=6,
     weight=2.0,
 )
-def _broadcast(stage: Stage, step: Step, name: str) -> None:
+def _broadcast(stage: ScenarioStage, step: Step, name: str) -> None:
     _try_broadcast(stage, name, _payload(stage, _mark(step), int(step.amount)))
 
 
@@ -100,7 +100,7 @@ def _broadcast(stage: Stage, step: Step, name: str) -> None:
     gentle_most=1,
     weight=0.4,
 )
-def _flood(stage: Stage, step: Step, name: str) -> None:
+def _flood(stage: ScenarioStage, step: Step, name: str) -> None:
     for number in range(int(step.amount)):
         _try_broadcast(stage, name, _payload(stage, f"{number} {_mark(step)}", FLOOD_BYTES))
 
@@ -117,7 +117,7 @@ def _flood(stage: Stage, step: Step, name: str) -> None:
     gentle_most=2,
     weight=2.0,
 )
-def _chatter(stage: Stage, step: Step, *names: str) -> None:
+def _chatter(stage: ScenarioStage, step: Step, *names: str) -> None:
     """Send the broadcasts at random times, so that some overlap and others follow each other."""
     rng = stage.rng(step)
 
@@ -138,7 +138,7 @@ def _chatter(stage: Stage, step: Step, *names: str) -> None:
     amounts=(0.0, 5.0),
     weight=0.7,
 )
-def _too_long(stage: Stage, step: Step, name: str) -> None:
+def _too_long(stage: ScenarioStage, step: Step, name: str) -> None:
     """Try the broadcast. Either the call raises with no effect, or it is announced and fetched."""
     size = packet_limit_of(stage.running(name)) - int(step.amount)
     with suppress(LocalProtocolError):
@@ -153,7 +153,7 @@ def _too_long(stage: Stage, step: Step, name: str) -> None:
     gentle_most=4,
     weight=1.5,
 )
-def _meta(stage: Stage, step: Step, name: str) -> None:
+def _meta(stage: ScenarioStage, step: Step, name: str) -> None:
     stage.simulation.do(name, "update_meta", _payload(stage, _mark(step), int(step.amount)))
 
 
@@ -165,7 +165,7 @@ def _meta(stage: Stage, step: Step, name: str) -> None:
     amount=(0.0, 512.0),
     amounts=(100.0, 400.0),
 )
-def _churn(stage: Stage, step: Step, *names: str) -> None:
+def _churn(stage: ScenarioStage, step: Step, *names: str) -> None:
     """Update many members at once, which produces more than one packet of updates."""
     for name in filter(stage.is_present, names):
         payload = _payload(stage, f"{name} {_mark(step)}", int(step.amount))
@@ -180,7 +180,7 @@ def _churn(stage: Stage, step: Step, *names: str) -> None:
     amount=(1.0, _PAYLOAD_BYTES),
     amounts=(40.0, _PAYLOAD_BYTES),
 )
-def _send(stage: Stage, step: Step, name: str, other: str) -> None:
+def _send(stage: ScenarioStage, step: Step, name: str, other: str) -> None:
     stage.present_and_known(name, other)
     stage.simulation.do(name, "send", other, _payload(stage, _mark(step), int(step.amount)))
 
@@ -193,14 +193,14 @@ def _send(stage: Stage, step: Step, name: str, other: str) -> None:
     amount=(0.0, _RELIABLE_BYTES),
     amounts=(40.0, _RELIABLE_BYTES),
 )
-def _reliable(stage: Stage, step: Step, name: str, other: str) -> None:
+def _reliable(stage: ScenarioStage, step: Step, name: str, other: str) -> None:
     stage.present_and_known(name, other)
     payload = _payload(stage, _mark(step), int(step.amount))
     stage.simulation.command(name, "send_reliable", other, payload)
 
 
 @WORK.kind("ping", "a member pings another", names=(2, 2), needs=None)
-def _ping(stage: Stage, _step: Step, name: str, other: str) -> None:
+def _ping(stage: ScenarioStage, _step: Step, name: str, other: str) -> None:
     stage.present_and_known(name, other)
     stage.simulation.command(name, "ping", other)
 
@@ -211,7 +211,7 @@ def _ping(stage: Stage, _step: Step, name: str, other: str) -> None:
 @FAILING.kind(
     "too-late", "the second member crashes, then the first pings it, sends to it and joins it"
 )
-def _too_late(stage: Stage, _step: Step, name: str, other: str) -> None:
+def _too_late(stage: ScenarioStage, _step: Step, name: str, other: str) -> None:
     stage.present_and_known(name, other)
     stage.may_lose_one()
     stage.simulation.crash(other)
@@ -228,7 +228,7 @@ def _too_late(stage: Stage, _step: Step, name: str, other: str) -> None:
     seconds=(0.0, 60.0),
     durations=(0.0005, 0.2),
 )
-def _half_said(stage: Stage, step: Step, name: str, other: str) -> None:
+def _half_said(stage: ScenarioStage, step: Step, name: str, other: str) -> None:
     """Crash the peer when the streams are already open, or about to open."""
     stage.present_and_known(name, other)
     stage.may_lose_one()
@@ -249,12 +249,12 @@ def _half_said(stage: Stage, step: Step, name: str, other: str) -> None:
     gentle_most=3,
     weight=0.5,
 )
-def _join_nobody(stage: Stage, _step: Step, name: str) -> None:
+def _join_nobody(stage: ScenarioStage, _step: Step, name: str) -> None:
     stage.simulation.join(name, _NOBODY)
 
 
 @FAILING.kind("join-leaver", "the first member joins the second while the second is leaving")
-def _join_leaver(stage: Stage, _step: Step, name: str, other: str) -> None:
+def _join_leaver(stage: ScenarioStage, _step: Step, name: str, other: str) -> None:
     stage.present_and_known(name, other)
     stage.may_lose_one()
     stage.simulation.leave(other)
@@ -270,7 +270,7 @@ def _join_leaver(stage: Stage, _step: Step, name: str, other: str) -> None:
     gentle_most=3,
     weight=0.5,
 )
-def _meta_too_long(stage: Stage, step: Step, name: str) -> None:
+def _meta_too_long(stage: ScenarioStage, step: Step, name: str) -> None:
     """Check that the call raises and has no effect.
 
     Raises:
@@ -295,20 +295,22 @@ def _meta_too_long(stage: Stage, step: Step, name: str) -> None:
     gentle_most=1,
     weight=0.5,
 )
-def _misfits(stage: Stage, step: Step, seed: str) -> Undo:
+def _misfits(stage: ScenarioStage, step: Step, seed: str) -> Undo:
     return stage.invite(step, seed, "m", versions=_OTHER_VERSION)
 
 
 # -- replicated state -------------------------------------------------------------------
 
 
-def _write(stage: Stage, name: str, key: str, value: bytes | None, *, shared: bool = False) -> None:
+def _write(
+    stage: ScenarioStage, name: str, key: str, value: bytes | None, *, shared: bool = False
+) -> None:
     """Write a key. A write over a limit is rejected and has no effect."""
     with suppress(LocalProtocolError):
         stage.simulation.write(name, key, value, shared=shared)
 
 
-def _value(stage: Stage, step: Step, of: object, size: float) -> bytes:
+def _value(stage: ScenarioStage, step: Step, of: object, size: float) -> bytes:
     return _payload(stage, f"{of} {step.kind} {step.at!r}", int(size))
 
 
@@ -319,14 +321,14 @@ def _value(stage: Stage, step: Step, of: object, size: float) -> bytes:
     amounts=(10.0, _STATE_BYTES),
     weight=4.0,
 )
-def _set(stage: Stage, step: Step, *names: str, shared: bool = False) -> None:
+def _set(stage: ScenarioStage, step: Step, *names: str, shared: bool = False) -> None:
     key = f"key {stage.rng(step).randrange(KEYS)}"
     for name in names:
         _write(stage, name, key, _value(stage, step, name, step.amount), shared=shared)
 
 
 @STATE.kind("delete-state", "a member deletes the keys that write-state writes")
-def _delete(stage: Stage, _step: Step, name: str, *, shared: bool = False) -> None:
+def _delete(stage: ScenarioStage, _step: Step, name: str, *, shared: bool = False) -> None:
     """Delete all of the ``KEYS`` keys that single writes choose from."""
     for number in range(KEYS):
         _write(stage, name, f"key {number}", None, shared=shared)
@@ -355,7 +357,7 @@ STATE.add(
     amounts=(5.0, 80.0),
     counts=True,
 )
-def _burst(stage: Stage, step: Step, name: str) -> None:
+def _burst(stage: ScenarioStage, step: Step, name: str) -> None:
     shared = stage.rng(step).random() < 0.5
     for number in range(int(step.amount)):
         value = _value(stage, step, number, _BURST_BYTES)
@@ -379,7 +381,7 @@ STATE.add(
     counts=True,
     weight=0.0,  # drawn only in scenarios with a low record limit
 )
-def _write_and_delete(stage: Stage, step: Step, name: str) -> None:
+def _write_and_delete(stage: ScenarioStage, step: Step, name: str) -> None:
     for number in range(int(step.amount)):
         value = _value(stage, step, number, _BURST_BYTES)
         _write(stage, name, f"job {step.at!r} {number}", value)
@@ -396,7 +398,7 @@ def _write_and_delete(stage: Stage, step: Step, name: str) -> None:
     amount=(1.0, 65_536.0),
     amounts=(1100.0, 20_000.0),  # from just over one packet to dozens of packets
 )
-def _large_broadcast(stage: Stage, step: Step, *names: str) -> None:
+def _large_broadcast(stage: ScenarioStage, step: Step, *names: str) -> None:
     """Send a large broadcast from each member.
 
     If large broadcasts are disabled or the member is over its rate limit, the call raises and has
