@@ -4,7 +4,7 @@ from tests.fuzz.steps import read_steps, step, timed
 from tests.services.hints.homes import Homes
 from trio_gossip.codec import DecodeError
 from trio_gossip.services._hints import wire
-from trio_gossip.services._hints.wire import OFFER, WANT, HintList, Introduction, Kind
+from trio_gossip.services._hints.wire import OFFER, WANT, HintList, Introduction, KeyKind
 
 PAUSES = (0.0, 0.1, 5.0, 30.0)
 
@@ -22,7 +22,7 @@ def hint_messages(data):
         payload = chunk[:2000]
         if op & 1:
             hints = [(byte & 3, bytes([byte >> 2] * 8)) for byte in chunk[:100] or b"\3"]
-            (payload,) = wire.encode(HintList(Kind.TOPIC, hints), 1000)
+            (payload,) = wire.encode(HintList(KeyKind.TOPIC, hints), 1000)
         try:
             message = timed(wire.parse_untrusted, payload)
             assert message is None or list(wire.encode(message, 2000)) == [payload]
@@ -41,8 +41,8 @@ def hint_messages(data):
 
 def hint_seeds():
     """Yield the name and bytes of each seed input."""
-    (introduction,) = wire.encode(Introduction(Kind.TOPIC, ["m3", "nobody"]), 1000)
-    (hints,) = wire.encode(HintList(Kind.ROOM, [(OFFER | WANT, bytes(8))]), 1000)
+    (introduction,) = wire.encode(Introduction(KeyKind.TOPIC, ["m3", "nobody"]), 1000)
+    (hints,) = wire.encode(HintList(KeyKind.ROOM, [(OFFER | WANT, bytes(8))]), 1000)
     yield "introduction", step(0, introduction)
     yield "hints", step(0, hints) + step(8 | 2, hints)
     yield "matches", step(1, b"\5\12") + step(9, b"\6\11") + step(17 | 6, b"\7")

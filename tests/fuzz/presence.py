@@ -3,7 +3,14 @@
 from tests.fuzz.steps import read_steps, step, timed
 from tests.services.presence.peers import Peers
 from trio_gossip.codec import DecodeError
-from trio_gossip.services._presence.wire import Poll, Reply, Row, Update, encode, parse_untrusted
+from trio_gossip.services._presence.wire import (
+    EntryRow,
+    Poll,
+    Update,
+    UpdateReply,
+    encode,
+    parse_untrusted,
+)
 from trio_gossip.services.base import RequestRefusedError
 
 PAUSES = (0.0, 0.1, 5.0, 70.0)
@@ -14,7 +21,9 @@ def _update(chunk):
     session, base, progress = chunk.ljust(3, b"\0")[:3]
     upto = base + progress % 16
     entries = tuple(
-        Row(byte % (upto + 1), *(("xy"[byte >> 5 & 1], "uv"[byte >> 6 & 1]) if byte < 192 else ()))
+        EntryRow(
+            byte % (upto + 1), *(("xy"[byte >> 5 & 1], "uv"[byte >> 6 & 1]) if byte < 192 else ())
+        )
         for byte in chunk[3:60]
     )
     return encode(Update(1, session, base, upto, upto + progress // 128, entries))
@@ -56,9 +65,14 @@ def presence_messages(data):
 
 def presence_seeds():
     """Yield the name and bytes of each seed input."""
-    update = encode(Update(1, 1, 0, 2, 2, (Row(1, "room", "ann", b"!"), Row(2, "x", "bob"))))
-    yield "datagram", step(0, update) + step(0, encode(Update(1, 1, 2, 3, 3, (Row(1),))))
+    update = encode(
+        Update(1, 1, 0, 2, 2, (EntryRow(1, "room", "ann", b"!"), EntryRow(2, "x", "bob")))
+    )
+    yield "datagram", step(0, update) + step(0, encode(Update(1, 1, 2, 3, 3, (EntryRow(1),))))
     yield "stream", step(16 | 32, update)
-    yield "replies", step(4, encode(Reply(1, 1, 1))) + step(4, encode(Reply(1, 1, None)))
+    yield (
+        "replies",
+        step(4, encode(UpdateReply(1, 1, 1))) + step(4, encode(UpdateReply(1, 1, None))),
+    )
     yield "poll", step(12, encode(Poll()))
     yield "sessions", step(1, b"\1\0\7\1\42\103") + step(5, b"\2\0\203\1") + step(13, b"\2\3\4\301")

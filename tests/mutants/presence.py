@@ -4,7 +4,7 @@ import attrs
 
 from tests.mutants.catalogue import mutant
 from trio_gossip.services._presence.service import Presence
-from trio_gossip.services._presence.tables import Log, Replica
+from trio_gossip.services._presence.tables import EntryLog, PresenceReplica
 
 
 @mutant("slip: entries are removed only by their owner, which a crash prevents")
@@ -27,7 +27,7 @@ def an_update_is_applied_across_a_hole(patch):
     def accepts(original, self, update):
         return original(self, update._replace(base=0))
 
-    patch.wrap(Replica, "accepts", accepts)
+    patch.wrap(PresenceReplica, "accepts", accepts)
 
 
 @mutant("slip: tombstones are bounded, but a peer that missed them is not noticed")
@@ -38,7 +38,7 @@ def dropped_tombstones_cause_no_resync(patch):
         original(self, version)
         self.floor = 0
 
-    patch.wrap(Log, "collect", collect)
+    patch.wrap(EntryLog, "collect", collect)
 
 
 @mutant("slip: a member is identified by its name alone")
@@ -55,4 +55,4 @@ def an_update_of_an_earlier_life_is_applied(patch):
 @mutant("slip: a new session only adds to what the replica has")
 def a_resync_keeps_removed_entries(patch):
     """Keep the entries of the previous session that the new session does not confirm."""
-    patch.returns(Replica, "_remove_unconfirmed")
+    patch.returns(PresenceReplica, "_remove_unconfirmed")

@@ -1,7 +1,7 @@
 """Mutants of topics, whose subscribers must get each message once and in order, or a gap."""
 
 from tests.mutants.catalogue import mutant
-from trio_gossip.services._topics.log import Log
+from trio_gossip.services._topics.log import MessageLog
 from trio_gossip.services._topics.subscriber import Subscriber
 
 
@@ -13,7 +13,7 @@ def evicted_messages_leave_no_gap(patch):
         original(self, now)
         self._evicted.clear()
 
-    patch.wrap(Log, "evict", evict)
+    patch.wrap(MessageLog, "evict", evict)
 
 
 @mutant("slip: a reconnect is handled like a new subscription")

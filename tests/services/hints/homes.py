@@ -5,7 +5,7 @@ import attrs
 from tests.services.hosts import Hosts
 from trio_gossip.codec._services import FEATURES_SHIFT, HINTS_CAPABILITY
 from trio_gossip.services._hints.service import SMALL_CLUSTER_MAX, Hints
-from trio_gossip.services._hints.wire import Kind
+from trio_gossip.services._hints.wire import KeyKind
 
 
 class Hurried(list):
@@ -31,7 +31,7 @@ class Homes(Hosts):
         names = [f"m{number}" for number in range(size)]
         for name in names:
             self.attach(name, hints := Hints(lambda _, count: names[:count]))
-            self.hurried[name] = hints.senders[Kind.TOPIC] = Hurried()
+            self.hurried[name] = hints.senders[KeyKind.TOPIC] = Hurried()
             self.hosts[name].find = self._find
         self._members = {each.name: each for each in self.hosts["m0"].members()}
 
@@ -40,7 +40,7 @@ class Homes(Hosts):
         member = self._members.get(name)
         return member and attrs.evolve(member, features=features)
 
-    def hint(self, name, roles, *keys, kind=Kind.TOPIC):
+    def hint(self, name, roles, *keys, kind=KeyKind.TOPIC):
         """Send hints, deliver all datagrams that follow, and return their number."""
         self.services[name].send(kind, dict.fromkeys(keys, roles))
         return self.settle()

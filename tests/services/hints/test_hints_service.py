@@ -5,7 +5,7 @@ import pytest
 from tests.services.hints.homes import Homes
 from trio_gossip.services._hints import service, table, wire
 from trio_gossip.services._hints.service import OFFER_BURST, RENEW_SECONDS, round_seconds
-from trio_gossip.services._hints.wire import OFFER, WANT, Introduction, Kind
+from trio_gossip.services._hints.wire import OFFER, WANT, Introduction, KeyKind
 
 
 def test_a_round_grows_with_the_cluster_up_to_a_limit():
@@ -27,7 +27,7 @@ def test_other_keys_and_kinds_and_a_member_itself_are_no_match():
     homes = Homes()
     homes.hint("m5", OFFER | WANT, "news")
     homes.hint("m6", WANT, "other")
-    homes.hint("m6", WANT, "news", kind=Kind.ROOM)
+    homes.hint("m6", WANT, "news", kind=KeyKind.ROOM)
     assert not any(homes.hurried.values())
 
 
@@ -80,7 +80,7 @@ def test_introductions_are_rate_limited(monkeypatch):
 
 def test_a_long_introduction_is_split():
     names = [f"{number}é".ljust(200, "x") for number in range(12)]
-    datagrams = list(wire.encode(Introduction(Kind.ROOM, names), 500))
+    datagrams = list(wire.encode(Introduction(KeyKind.ROOM, names), 500))
     assert max(map(len, datagrams)) <= 500
     assert [name for each in datagrams for name in wire.parse_untrusted(each).names] == names
 

@@ -15,7 +15,7 @@ from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._util.lru import LRUDict
 from trio_gossip.codec._services import HINTS_SERVICE
 from trio_gossip.services._hints.service import PROMPT_RATE, RENEW_SECONDS, SendHints, takes_rounds
-from trio_gossip.services._hints.wire import OFFER, WANT, Kind
+from trio_gossip.services._hints.wire import OFFER, WANT, KeyKind
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -34,7 +34,13 @@ REHINT_SECONDS: Final = 0.25
 
 
 class _Paced:
-    """An action that runs soon after each request, but pauses for the seconds that it returns."""
+    """An action that runs soon after each request, but pauses for the seconds that it returns.
+
+    All requests during a pause share the one run that follows it.
+
+    Attributes:
+        is_pausing: Whether a request would have to wait for the end of a pause.
+    """
 
     def __init__(self, host: Host, action: Callable[[], float]) -> None:
         self._host = host
@@ -59,7 +65,12 @@ class _Paced:
 
 
 class Announcer:
-    """The sender of subscription changes: at once in a small cluster, and otherwise in rounds."""
+    """The sender of subscription changes: at once in a small cluster, and otherwise in rounds.
+
+    Attributes:
+        has_rounds: Whether the cluster is large. The hub reads this for each message, so it is
+            computed only when the membership changes.
+    """
 
     def __init__(self, host: Host, subscriber: Subscriber, hints: Hints) -> None:
         self._host = host
@@ -74,10 +85,13 @@ class Announcer:
         self._announced = 0
         """The highest topic number that has been announced to all publishers."""
         self._introduced: dict[str, None] = {}
+        """The publishers that a home has introduced, and that wait for their announcement."""
         self._roles: dict[str, int] = {}
+        """The flags ``OFFER`` and ``WANT`` of each topic in the next hints."""
         self._wanted_until: LRUDict[str, float] = LRUDict()
+        """For each recently published topic, the time until which its want needs no renewal."""
         self.has_rounds = bool(hints.round_seconds)
-        hints.senders[Kind.TOPIC] = self
+        hints.senders[KeyKind.TOPIC] = self
 
     def topics_changed(self, added: str | None = None) -> None:
         """Schedule the announcement of a change, which may have added a topic."""
@@ -92,7 +106,7 @@ class Announcer:
     def published(self, messages: list[tuple[str, bytes]]) -> None:
         """Look for subscribers of the messages' topics that have not announced themselves yet."""
         now = self._subscriber.clock()
-        for topic in dict(messages):
+        for topic in dict(messages):  # each topic once
             if now >= self._wanted_until.get(topic, -math.inf):
                 self._wanted_until.put(topic, now + RENEW_SECONDS, WANTED_MAX)
                 self._hint(topic, WANT)
@@ -101,10 +115,11 @@ class Announcer:
         """Repeat the current hints, because their homes may have changed or restarted."""
         self._wanted_until.clear()
         self.has_rounds = bool(self._hints.round_seconds)
-        if self.has_rounds and self._round.is_pausing:
+        if self.has_rounds and self._round.is_pausing:  # otherwise no topic waits for a round
             self._to_new_homes.request()
 
     def _offer_again(self) -> float:
+        """Offer the topics that were added since the latest announcement to all publishers."""
         for number, interest in reversed(self._subscriber.by_number.items()):
             if number <= self._announced:
                 break
@@ -116,7 +131,8 @@ class Announcer:
         self._to_homes.request()
 
     def _send_hints(self) -> float:
-        command, self._roles = SendHints(Kind.TOPIC, self._roles), {}
+        command = SendHints(KeyKind.TOPIC, self._roles)
+        self._roles = {}
         with suppress(LocalProtocolError):  # this member is leaving
             self._host.submit(self._host.engine.call_service, HINTS_SERVICE, command)
         return 0.0
@@ -134,7 +150,8 @@ class Announcer:
 
     def _announce(self) -> None:
         self._subscriber.announce()
-        self._announced = next(reversed(self._subscriber.by_number), self._announced)
+        if self._subscriber.by_number:  # the numbers are in ascending order
+            self._announced = next(reversed(self._subscriber.by_number))
 
     def _announce_to_all(self) -> float:
         self._announce()
@@ -145,12 +162,16 @@ class Announcer:
         return self._hints.round_seconds
 
     def _announce_to_older(self) -> float:
+        """Announce to the publishers of older versions, which send no hints to cut the wait."""
         members = map(self._host.engine.member, self._subscriber.feeds)
-        names = [each.name for each in members if each is not None and not takes_rounds(each)]
+        names = [peer.name for peer in members if peer is not None and not takes_rounds(peer)]
         self._subscriber.announce(names)
-        return max(len(names) / PROMPT_RATE, 0.0 if names else 1.0)
+        if not names:
+            return 1.0  # or each change would search all members in vain
+        return len(names) / PROMPT_RATE
 
     def _announce_to_introduced(self) -> float:
-        names, self._introduced = self._introduced, {}
+        names = self._introduced
+        self._introduced = {}
         self._subscriber.announce(names)
         return 0.0

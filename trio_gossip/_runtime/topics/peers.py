@@ -13,6 +13,10 @@ if TYPE_CHECKING:
 SUBSCRIPTION_QUERY: Final = b"?"
 """The payload of a request that only asks whether a member subscribes to anything."""
 
+# The two responses to that request.
+SUBSCRIBES: Final = b"\1"
+SUBSCRIBES_TO_NOTHING: Final = b"\0"
+
 
 def has_topics(member: Member) -> bool:
     """Return whether a member is active and supports topics."""

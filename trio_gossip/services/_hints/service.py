@@ -21,7 +21,7 @@ from trio_gossip.codec._services import HINTS_CAPABILITY, HINTS_SERVICE, support
 from trio_gossip.engine._service import RequestRefusedError, Service
 from trio_gossip.services._hints import wire
 from trio_gossip.services._hints.table import HintTable
-from trio_gossip.services._hints.wire import OFFER, WANT, HintList, Introduction, Kind
+from trio_gossip.services._hints.wire import OFFER, WANT, HintList, Introduction, KeyKind
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
@@ -65,6 +65,7 @@ HOMES: Final = 2
 """Number of homes of a key, so that the loss of one datagram or one home delays nothing."""
 
 _CANDIDATES: Final = 16
+"""Number of a key's highest-ranking members among which its homes are sought."""
 
 
 def round_seconds(members: int) -> float:
@@ -77,7 +78,7 @@ def takes_rounds(member: Member) -> bool:
     return supports(member, HINTS_CAPABILITY)
 
 
-class Sender(Protocol):
+class ChangeSender(Protocol):
     """The owner of one kind of change. Its methods are called within a turn."""
 
     def hurry(self, names: Iterable[str]) -> None:
@@ -92,7 +93,7 @@ class Sender(Protocol):
 class SendHints(NamedTuple):
     """A command: the arguments of :meth:`Hints.send`."""
 
-    kind: Kind
+    kind: KeyKind
     roles: Mapping[str, int]
 
 
@@ -109,8 +110,10 @@ class Hints(Service):
     code = HINTS_SERVICE
     capability = HINTS_CAPABILITY
 
+    _host: Host  # set by `attach`
+
     def __init__(self, owners: Callable[[str, int], list[str]]) -> None:
-        self.senders: dict[Kind, Sender] = {}
+        self.senders: dict[KeyKind, ChangeSender] = {}
         self._owners = owners
         self._offers = HintTable()
         self._wants = HintTable()
@@ -119,7 +122,7 @@ class Hints(Service):
         self._introduction_budget = TokenBucket(INTRODUCTION_RATE, INTRODUCTION_RATE)
 
     def attach(self, host: Host) -> None:
-        """See :class:`Service`."""
+        """Bind the service to its engine."""
         self._host = host
 
     @property
@@ -132,15 +135,21 @@ class Hints(Service):
     def call(self, command: object, token: int) -> None:
         """Send hints for a caller outside of the engine."""
         assert isinstance(command, SendHints)
-        self.send(*command)
+        self.send(command.kind, command.roles)
         self._host.complete(token)
 
-    def send(self, kind: Kind, roles: Mapping[str, int]) -> None:
-        """Offer keys, want them, or both. Call this only within a turn."""
+    def send(self, kind: KeyKind, roles: Mapping[str, int]) -> None:
+        """Offer keys, want them, or both. Call this only within a turn.
+
+        Args:
+            kind: What the keys name.
+            roles: The flags ``OFFER`` and ``WANT`` of each key.
+        """
         host = self._host
         allowed = OFFER | WANT
-        offers = sum(each & OFFER for each in roles.values())
+        offers = sum(1 for asked in roles.values() if asked & OFFER)
         if offers > self._offer_budget.available(host.now):
+            # An early round takes the changes to all peers, so no offer is needed.
             allowed = WANT
             host.bump("hint_early_round")
             self.senders[kind].hurry_all()
@@ -149,7 +158,7 @@ class Hints(Service):
         by_home: dict[str, list[tuple[int, bytes]]] = {}
         for key, asked in roles.items():
             if asked & allowed & WANT and not self._want_budget.try_acquire(host.now):
-                allowed &= ~WANT
+                allowed &= ~WANT  # this key's want and all later ones are dropped
                 host.bump("hint_dropped")
             if asked & allowed:
                 hint = asked & allowed, wire.digest(kind, key)
@@ -159,6 +168,7 @@ class Hints(Service):
             self._post(home, HintList(kind, hints))
 
     def _homes(self, key: str) -> list[str]:
+        """Return the members that rank highest for a key, among those that handle hints."""
         homes: list[str] = []
         for name in self._owners(key, _CANDIDATES):
             member = self._host.find(name)
@@ -169,6 +179,7 @@ class Hints(Service):
         return homes
 
     def _post(self, name: str, message: HintList | Introduction) -> None:
+        """Send a message to a member, which may be this one."""
         if name == self._host.name:
             self._handle(message, name)
             return
@@ -201,6 +212,7 @@ class Hints(Service):
         offers = self._offers
         wants = self._wants
         length = self.round_seconds
+        # An offer is needed until the next round has taken its change to all peers.
         offers.expire(host.now - length - 1.0)
         # A want must outlast its renewal, and the round that shows its member in a room.
         wants.expire(host.now - max(length, RENEW_SECONDS) - 1.0)
@@ -209,11 +221,14 @@ class Hints(Service):
         has_evicted = False
         for roles, key in message.hints:
             if roles & OFFER:
-                has_evicted |= offers.add(key, source, host.now)
+                if offers.add(key, source, host.now):
+                    has_evicted = True
                 wanting.update(dict.fromkeys(wants.members(key)))
             if roles & WANT:
-                has_evicted |= wants.add(key, source, host.now)
+                if wants.add(key, source, host.now):
+                    has_evicted = True
                 offering.update(dict.fromkeys(offers.members(key)))
+        # Each pair is a member that has offered a key, and the members that want that key.
         introductions = [(name, [source]) for name in offering if name != source]
         if names := [name for name in wanting if name != source]:
             introductions.insert(0, (source, names))

@@ -33,14 +33,20 @@ class HintTable:
         """Add or renew a pair, and return whether another one had to make room."""
         self._members.setdefault(key, {})[member] = None
         evicted = self._added_at.put((key, member), now, HINTS_MAX)
-        if evicted is not None:
-            self._forget(*evicted[0])
-        return evicted is not None
+        if evicted is None:
+            return False
+        (evicted_key, evicted_member), _ = evicted
+        self._forget(evicted_key, evicted_member)
+        return True
 
     def expire(self, before: float) -> None:
         """Forget the pairs that were last added before a time."""
-        while self._added_at and next(iter(self._added_at.values())) < before:
-            self._forget(*self._added_at.popitem(last=False)[0])
+        while self._added_at:
+            oldest_added_at = next(iter(self._added_at.values()))
+            if oldest_added_at >= before:
+                break
+            (key, member), _ = self._added_at.popitem(last=False)
+            self._forget(key, member)
 
     def _forget(self, key: bytes, member: str) -> None:
         del self._members[key][member]

@@ -17,12 +17,14 @@ OFFER: Final = 1
 WANT: Final = 2
 """The sender needs the other members' changes about the key."""
 
-_HINTS, _INTRODUCTION = 1, 2
+# A datagram starts with its type and the kind of its keys, one byte each.
+_HINTS: Final = 1
+_INTRODUCTION: Final = 2
 _HEAD_BYTES: Final = 2
 _HINT: Final = Struct("!B8s")
 
 
-class Kind(IntEnum):
+class KeyKind(IntEnum):
     """What a key names."""
 
     TOPIC = 1
@@ -32,18 +34,18 @@ class Kind(IntEnum):
 class HintList(NamedTuple):
     """A message to a home: the roles of the sender, and a key's digest, for each of some keys."""
 
-    kind: Kind
+    kind: KeyKind
     hints: list[tuple[int, bytes]]
 
 
 class Introduction(NamedTuple):
     """A message from a home: the members that want a key which the receiver has offered."""
 
-    kind: Kind
+    kind: KeyKind
     names: list[str]
 
 
-def digest(kind: Kind, key: str) -> bytes:
+def digest(kind: KeyKind, key: str) -> bytes:
     """Return the bytes that stand for a key. A collision causes only a needless introduction."""
     return blake2b(bytes([kind]) + key.encode(errors="surrogatepass"), digest_size=8).digest()
 
@@ -51,13 +53,14 @@ def digest(kind: Kind, key: str) -> bytes:
 def encode(message: HintList | Introduction, room: int) -> Iterator[bytes]:
     """Encode a message in as many datagrams of at most ``room`` bytes as it needs."""
     if isinstance(message, HintList):
-        hints = (_HINT.pack(*each) for each in message.hints)
+        hints = (_HINT.pack(roles, key) for roles, key in message.hints)
         return _split(bytes([_HINTS, message.kind]), hints, room)
     names = (bytes([len(name)]) + name for name in map(str.encode, message.names))
     return _split(bytes([_INTRODUCTION, message.kind]), names, room)
 
 
 def _split(head: bytes, items: Iterable[bytes], room: int) -> Iterator[bytes]:
+    """Pack items into datagrams that start with ``head``, each with at least one item."""
     datagram = head
     for item in items:
         if len(datagram) + len(item) > room and datagram != head:
@@ -76,14 +79,24 @@ def parse_untrusted(data: bytes) -> HintList | Introduction | None:
     """
     if len(data) <= _HEAD_BYTES:
         raise DecodeError("field")
-    if data[0] not in (_HINTS, _INTRODUCTION) or data[1] not in (Kind.TOPIC, Kind.ROOM):
+    message_type = data[0]
+    kind_code = data[1]
+    if message_type not in (_HINTS, _INTRODUCTION) or kind_code not in (
+        KeyKind.TOPIC,
+        KeyKind.ROOM,
+    ):
         return None
-    kind = Kind(data[1])
+    kind = KeyKind(kind_code)
     body = data[_HEAD_BYTES:]
-    if data[0] == _HINTS:
-        if len(body) % _HINT.size:
-            raise DecodeError("field")
-        return HintList(kind, list(_HINT.iter_unpack(body)))
+    if message_type == _INTRODUCTION:
+        return Introduction(kind, _parse_names(body))
+    if len(body) % _HINT.size:
+        raise DecodeError("field")
+    return HintList(kind, list(_HINT.iter_unpack(body)))
+
+
+def _parse_names(body: bytes) -> list[str]:
+    """Decode names that each follow one byte with their length, or raise DecodeError."""
     names: list[str] = []
     start = 0
     while start < len(body):
@@ -95,4 +108,4 @@ def parse_untrusted(data: bytes) -> HintList | Introduction | None:
         except UnicodeDecodeError:
             raise DecodeError("field") from None
         start = end
-    return Introduction(kind, names)
+    return names

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from trio_gossip.engine._service import MOMENT
 from trio_gossip.services._hints.service import RENEW_SECONDS
-from trio_gossip.services._hints.wire import OFFER, WANT, Kind
+from trio_gossip.services._hints.wire import OFFER, WANT, KeyKind
 
 if TYPE_CHECKING:
     from collections.abc import Collection
@@ -35,6 +35,7 @@ class Roommates:
         self._hints = hints
         self._watched = watched
         self._roles: dict[str, int] = {}
+        """The flags ``OFFER`` and ``WANT`` of each room in the next hints."""
         self.renew_at = math.inf
 
     def touch(self, room: str, roles: int) -> bool:
@@ -45,21 +46,33 @@ class Roommates:
 
     def send_hints(self, now: float) -> dict[str, None]:
         """Send the hints that are due, and return the members that are in the changed rooms."""
-        if not (self._watched and self._hints.round_seconds):
-            self.renew_at = math.inf
-        elif not now + MOMENT < self.renew_at < math.inf:
-            self.renew_at = now + RENEW_SECONDS
-            for room in list(self._watched):
-                members = self._rooms.members(room, ROOMMATES_MAX)
-                if members is not None and self._name not in members:  # else the others know of us
-                    self.touch(room, WANT)
-        touched, self._roles = self._roles, {}
-        roles: dict[str, int] = {}
+        self._renew_wants(now)
+        touched = self._roles
+        self._roles = {}
+        hinted: dict[str, int] = {}
         roommates: dict[str, None] = {}
-        for room, role in touched.items():
-            if (members := self._rooms.members(room, ROOMMATES_MAX)) is not None:
-                roles[room] = role
-                roommates.update(members if role & OFFER else {})
-        if roles:
-            self._hints.send(Kind.ROOM, roles)
+        for room, roles in touched.items():
+            members = self._rooms.members(room, ROOMMATES_MAX)
+            if members is None:  # the changes of a large room wait for the round
+                continue
+            hinted[room] = roles
+            if roles & OFFER:  # a room that is only watched has no change to send
+                roommates.update(members)
+        if hinted:
+            self._hints.send(KeyKind.ROOM, hinted)
         return roommates
+
+    def _renew_wants(self, now: float) -> None:
+        """Want the watched rooms again if that is due, because their homes forget a want."""
+        if not self._watched or not self._hints.round_seconds:
+            self.renew_at = math.inf
+            return
+        is_scheduled = self.renew_at < math.inf
+        if is_scheduled and now + MOMENT < self.renew_at:
+            return
+        self.renew_at = now + RENEW_SECONDS
+        for room in list(self._watched):
+            members = self._rooms.members(room, ROOMMATES_MAX)
+            # A member that has an entry in the room is a roommate, and is hurried without a hint.
+            if members is not None and self._name not in members:
+                self.touch(room, WANT)

@@ -10,7 +10,7 @@ from trio_gossip._model.presence import Present
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from trio_gossip.services._presence.wire import Row
+    from trio_gossip.services._presence.wire import EntryRow
 
 
 class Rooms:
@@ -39,12 +39,12 @@ class Rooms:
                 return None
         return found
 
-    def add(self, member: str, row: Row) -> None:
+    def add(self, member: str, row: EntryRow) -> None:
         """Add an entry."""
         insort(self._rooms.setdefault(row.room, []), Present(row.who, member, row.value))
         self._changed(row.room)
 
-    def remove(self, member: str, row: Row) -> None:
+    def remove(self, member: str, row: EntryRow) -> None:
         """Remove an entry that was added."""
         entries = self._rooms[row.room]
         del entries[bisect_left(entries, Present(row.who, member, row.value))]
@@ -52,10 +52,10 @@ class Rooms:
             del self._rooms[row.room]
         self._changed(row.room)
 
-    def remove_member(self, member: str, rows: Iterable[Row]) -> None:
+    def remove_member(self, member: str, rows: Iterable[EntryRow]) -> None:
         """Remove all entries of a member, with one pass over each of their rooms."""
         for room in dict.fromkeys(row.room for row in rows):
-            if rest := [each for each in self._rooms[room] if each.member != member]:
+            if rest := [entry for entry in self._rooms[room] if entry.member != member]:
                 self._rooms[room] = rest
             else:
                 del self._rooms[room]

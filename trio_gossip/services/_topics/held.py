@@ -19,7 +19,11 @@ _RECORD_BYTES: Final = 128
 """Bytes charged for each held record in addition to its body."""
 
 HeldRecord: TypeAlias = tuple[int, int, list[bytes] | None, int]
-"""A stamp, a topic number, the payloads or None for a gap, and the bytes charged."""
+"""A stamp, a topic number, the payloads or None for a gap, and the bytes charged.
+
+Each replayed message creates a record, so it is a plain tuple, which is faster to build than a
+named one.
+"""
 
 _stamp: Final = itemgetter(0)
 
@@ -44,6 +48,7 @@ class Held:
         """Remove and return the records up to a stamp, in the order of their publication."""
         self._records.sort(key=_stamp)
         end = bisect_right(self._records, until, key=_stamp)
-        taken, self._records = self._records[:end], self._records[end:]
-        self.size -= sum(record[3] for record in taken)
+        taken = self._records[:end]
+        self._records = self._records[end:]
+        self.size -= sum(charged for _, _, _, charged in taken)
         return taken

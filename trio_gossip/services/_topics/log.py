@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 from zlib import crc32
 
 from trio_gossip.services._topics.wire import NEVER
@@ -24,11 +24,29 @@ BUCKETS: Final = 4096
 Topics that share a bucket may get each other's gaps.
 """
 
-Entry: TypeAlias = tuple[int, bytes, int, bytes, int]
-"""Stamp, topic, kind of record, body, and the stamp of the topic's previous entry."""
+LogEntry: TypeAlias = tuple[int, bytes, int, bytes, int]
+"""The stamp, topic, kind of record and body, and the stamp of the topic's previous entry.
+
+Each message creates an entry, so it is a plain tuple, which is faster to build than a named one.
+"""
 
 
-class Log:
+class Excerpt(NamedTuple):
+    """The newest entries of one topic.
+
+    Attributes:
+        entries: The entries, newest first.
+        size: The bytes that they are charged.
+        preceding: The stamp of the newest message that may precede them. If the reader wants
+            messages from before this stamp, some are missing.
+    """
+
+    entries: list[LogEntry]
+    size: int
+    preceding: int
+
+
+class MessageLog:
     """Log entries in stamp order. The entries of each topic form a linked list.
 
     Attributes:
@@ -40,9 +58,11 @@ class Log:
         self.size = 0
         self.appended = 0
         self._stamps: deque[int] = deque()
-        self._entries: dict[int, Entry] = {}
+        self._entries: dict[int, LogEntry] = {}
         self._newest: dict[bytes, int] = {}
+        """The stamp of the newest entry of each topic in the log."""
         self._evicted: dict[int, int] = {}
+        """For each hash bucket, the newest stamp of the topics that have left the log entirely."""
 
     def __contains__(self, stamp: int) -> bool:
         return stamp in self._entries
@@ -57,8 +77,11 @@ class Log:
         self.appended += size
 
     def _newest_of(self, topic: bytes) -> int:
+        """Return the stamp of the newest message that a topic may have had, even if evicted."""
         stamp = self._newest.get(topic)
-        return self._evicted.get(crc32(topic) % BUCKETS, NEVER) if stamp is None else stamp
+        if stamp is None:
+            return self._evicted.get(crc32(topic) % BUCKETS, NEVER)
+        return stamp
 
     def evict(self, now: float) -> None:
         """Remove the entries that are too old or over the size limit."""
@@ -68,23 +91,25 @@ class Log:
             stamp, topic, _, body, _ = self._entries.pop(stamps.popleft())
             self.size -= len(topic) + len(body) + ENTRY_OVERHEAD
             if self._newest[topic] == stamp:
+                # That was the topic's last entry. A late reader must still get a gap, and a bucket
+                # remembers that without growing with the number of topics.
                 del self._newest[topic]
                 self._evicted[crc32(topic) % BUCKETS] = stamp
 
-    def read(self, topic: bytes, after: int, budget: int) -> tuple[list[Entry], int, int]:
-        """Collect a topic's entries after a stamp, newest first, up to ``budget`` bytes.
-
-        Returns:
-            The entries, their size, and the stamp of the newest message that may precede them. If
-            that stamp is greater than ``after``, messages are missing.
-        """
-        found: list[Entry] = []
+    def read(self, topic: bytes, after: int, budget: int) -> Excerpt:
+        """Collect a topic's entries after a stamp, newest first, up to ``budget`` bytes."""
+        found: list[LogEntry] = []
         stamp = self._newest_of(topic)
         size = 0
-        while stamp > after and (entry := self._entries.get(stamp)) is not None:
-            cost = len(topic) + len(entry[3]) + ENTRY_OVERHEAD
+        while stamp > after:
+            entry = self._entries.get(stamp)
+            if entry is None:  # evicted
+                break
+            _, _, _, body, previous_stamp = entry
+            cost = len(topic) + len(body) + ENTRY_OVERHEAD
             if size + cost > budget:
                 break
             found.append(entry)
-            stamp, size = entry[4], size + cost
-        return found, size, stamp
+            size += cost
+            stamp = previous_stamp
+        return Excerpt(found, size, stamp)

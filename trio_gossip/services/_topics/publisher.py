@@ -2,18 +2,21 @@
 
 No position is kept for a disconnected reader. On connecting, a reader sends the stamp after which
 it wants each topic. The publisher replays those messages from the log, or reports a gap.
+
+A *watermark* (``MARK``, or ``END`` at the end of the log) tells a reader that the topics up to a
+number are complete up to a stamp. It thereby confirms new topics, and serves as a time mark.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from trio_gossip._model.members import NAME_BYTES_MAX
 from trio_gossip._util.lru import LRUDict
 from trio_gossip._util.token_bucket import TokenBucket
 from trio_gossip.codec import DecodeError
 from trio_gossip.services._topics import wire
-from trio_gossip.services._topics.log import LOG_BYTES_MAX, Entry, Log
+from trio_gossip.services._topics.log import LOG_BYTES_MAX, LogEntry, MessageLog
 from trio_gossip.services._topics.wire import BATCH_BYTES, NEVER, TOPICS_MAX, TopicChannel
 
 if TYPE_CHECKING:
@@ -58,6 +61,20 @@ is forgotten first.
 """
 
 
+class _TopicRequest(NamedTuple):
+    """A reader's request for a topic's messages after a stamp, under a number of its choice."""
+
+    number: int
+    after: int
+
+
+class _DeferredAck(NamedTuple):
+    """An acknowledged stamp that counts only once the end of a replay is acknowledged too."""
+
+    stamp: int
+    replay_end: int
+
+
 class Reader(TopicChannel):
     """The publisher's end of a connection.
 
@@ -73,12 +90,13 @@ class Reader(TopicChannel):
         self.confirmed = NEVER
         self._publisher = publisher
         self._budget = budget
-        self._requested: dict[bytes, tuple[int, int]] = {}
+        self._requested: dict[bytes, _TopicRequest] = {}
+        """The topics that wait for the reader's next ``START``."""
         self._started = 0
+        """The topic number in the latest ``START``. Watermarks cover the topics up to it."""
         self._replayed = NEVER
         """The stamp of the watermark that ended the latest replay."""
-        self._awaited: tuple[int, int] | None = None
-        """An acknowledged stamp, and the end of the replay that must be acknowledged too."""
+        self._deferred_ack: _DeferredAck | None = None
         self._sent = publisher.next_stamp()
         """A stamp that is not before any message or gap that the reader may have received."""
         self._owes_mark = False
@@ -100,6 +118,9 @@ class Reader(TopicChannel):
 
         Readers acknowledge only the end of the log. To get a confirmation without sealing the log,
         the end is announced and retracted at once.
+
+        Args:
+            may_idle: Whether the watermark may say that the publisher is idle.
         """
         publisher = self._publisher
         stamp = publisher.next_stamp()
@@ -118,11 +139,11 @@ class Reader(TopicChannel):
         if kind == wire.SUBSCRIBE:
             if len(body) > NAME_BYTES_MAX or len(self.numbers) + len(self._requested) >= TOPICS_MAX:
                 raise DecodeError("field")
-            self._requested[body] = number, stamp
+            self._requested[body] = _TopicRequest(number, stamp)
         elif kind == wire.UNSUBSCRIBE:
             self.numbers.pop(body, None)
             if (request := self._requested.pop(body, None)) is not None:
-                self._check_missed(body, request[1], stamp)
+                self._check_missed(body, request.after, until=stamp)
         elif kind == wire.START:
             self._start(number)
         elif kind == wire.END_ACK:
@@ -132,7 +153,7 @@ class Reader(TopicChannel):
     def _start(self, number: int) -> None:
         """Replay the requested topics, and confirm them now or with the next record."""
         publisher = self._publisher
-        oldest = min((after for _, after in self._requested.values()), default=NEVER)
+        oldest = min((request.after for request in self._requested.values()), default=NEVER)
         self._replay()
         self._started = number
         # The reader holds back whatever is newer than an unconfirmed topic, and it takes the end
@@ -141,45 +162,67 @@ class Reader(TopicChannel):
         is_ending = publisher.is_sealed or publisher.is_idle or self.confirmed < publisher.wanted
         if is_awaited or is_ending or len(publisher.readers) <= PROMPT_READERS_MAX:
             self._replayed = self.mark()
-        else:
+        else:  # in a large cluster, a write for each announcement is a large part of all writes
             self._owes_mark = True
 
     def _check_missed(self, topic: bytes, after: int, until: int) -> None:
-        """Report it if a subscription that ended before its start was owed messages."""
+        """Report the loss if a topic was dropped before its replay, and was owed messages.
+
+        The reader gets no gap for such a topic, so only the publisher can know of the loss.
+
+        Args:
+            topic: The topic.
+            after: The stamp at which the subscription began.
+            until: The stamp at which the subscription ended.
+        """
+        if until <= after:
+            return
         publisher = self._publisher
-        if until > after and publisher.log.read(topic, until, BATCH_BYTES)[2] > after:
+        last_before_end = publisher.log.read(topic, until, BATCH_BYTES).preceding
+        if last_before_end > after:
             publisher.increment("topic_missed", 1)
             publisher.on_missed(self.name, topic.decode(errors="replace"))
 
     def _acknowledged(self, stamp: int) -> None:
-        """Advance ``confirmed``, unless topics that were requested meanwhile are being replayed."""
-        if self._awaited is not None and stamp >= self._awaited[1]:
-            self.confirmed, self._awaited = self._awaited[0], None
-        if stamp >= self._replayed:
+        """Advance ``confirmed``, unless topics that were requested meanwhile are being replayed.
+
+        A reader announces its new topics just before it acknowledges a stamp. It has all messages
+        up to that stamp only once the replay of those topics has arrived too.
+        """
+        deferred = self._deferred_ack
+        if deferred is not None and stamp >= deferred.replay_end:
+            self.confirmed = deferred.stamp
+            self._deferred_ack = None
+        if stamp >= self._replayed:  # no replay is under way
             self.confirmed = stamp
-            self._awaited = None
-        elif self._awaited is None:
-            self._awaited = stamp, self._replayed
+            self._deferred_ack = None
+        elif self._deferred_ack is None:
+            # Replacing an earlier one would never confirm a reader that keeps adding topics.
+            self._deferred_ack = _DeferredAck(stamp, self._replayed)
 
     def _replay(self) -> None:
         """Replay the requested topics from the log, and start forwarding their new messages."""
-        publisher, requested, self._requested = self._publisher, self._requested, {}
+        publisher = self._publisher
+        requested = self._requested
+        self._requested = {}
         now = publisher.clock()
         current = publisher.next_stamp()
-        available = budget = self._budget.available(now)
-        entries: list[Entry] = []
+        available = self._budget.available(now)
+        remaining = available
+        entries: list[LogEntry] = []
         for topic, (number, after) in requested.items():
             self.numbers[topic] = number
-            found, size, missing = publisher.log.read(topic, after, budget)
-            entries += found
-            budget -= size
+            excerpt = publisher.log.read(topic, after, remaining)
+            entries += excerpt.entries
+            remaining -= excerpt.size
             if after > current:  # this host was suspended, so the reader's estimate is useless
                 self.send(wire.GAP, number, current)
-            elif missing > after:
-                self.send(wire.GAP, number, missing)
-                if missing in publisher.log:
+            elif excerpt.preceding > after:
+                self.send(wire.GAP, number, excerpt.preceding)
+                if excerpt.preceding in publisher.log:  # not evicted, so the budget ran out
                     publisher.increment("topic_replay_limited", 1)
-        self._budget.try_acquire(now, available - budget)
+        self._budget.try_acquire(now, available - remaining)
+        # Sorting by stamp restores the order of publication across topics.
         for stamp, topic, kind, body, _ in sorted(entries):
             self.send(kind, self.numbers[topic], stamp, body)
 
@@ -190,6 +233,7 @@ class Publisher:
     Args:
         local: The same member's subscriber, which receives messages without a connection.
         life: The id of this process lifetime.
+        on_missed: Called with a reader's name and a topic that it dropped before the replay.
 
     Attributes:
         readers: The connections, by member name.
@@ -200,23 +244,32 @@ class Publisher:
             If the process ends instead, they have missed nothing.
         wanted: The stamp that the readers are asked to confirm.
         on_progress: Called with a reader's name when it has sent an acknowledgement.
-        on_missed: Called with a reader's name and a topic that it dropped before the replay.
     """
 
-    def __init__(self, local: Subscriber, life: int) -> None:
+    def __init__(
+        self,
+        local: Subscriber,
+        life: int,
+        on_missed: Callable[[str, str], object] = lambda _name, _topic: None,
+    ) -> None:
         self.clock = local.clock
         self.increment = local.increment
-        self.log = Log()
+        self.log = MessageLog()
         self.readers: dict[str, Reader] = {}
-        self.newest = self.wanted = self.stamp = NEVER
+        self.stamp = NEVER
+        self.newest = NEVER
+        self.wanted = NEVER
         self.is_sealed = False
         self.is_idle = False
         self.on_progress: Callable[[str], object] = lambda _: None
-        self.on_missed: Callable[[str, str], object] = lambda _name, _topic: None
+        self.on_missed = on_missed
         self._local = local
         self._polled = 0
-        self._process = life, self.next_stamp()
+        """The value of ``log.appended`` when the readers were last polled."""
+        self._life = life
+        self._first_stamp = self.next_stamp()
         self._budgets: LRUDict[str, TokenBucket] = LRUDict()
+        """The replay budget of each member. It outlasts a connection, so redialling gains none."""
 
     def next_stamp(self) -> int:
         """Return the monotonic clock in nanoseconds, but never the same value twice."""
@@ -225,7 +278,7 @@ class Publisher:
 
     def publish(self, messages: list[tuple[str, bytes]]) -> None:
         """Publish messages, each a topic and a payload. The publisher must not be sealed."""
-        if self.is_idle:
+        if self.is_idle:  # the readers were promised a watermark before the next message
             self.is_idle = False
             self.tick()
         local = self._local
@@ -235,6 +288,7 @@ class Publisher:
         count = len(messages)
         topic, payload = messages[0]
         batches = [(topic, [payload])] if count == 1 else _batches(messages)
+        # Each reader's writer is woken once, after all batches are queued.
         written: dict[Reader, None] = {}
         for topic, payloads in batches:
             stamp += 1
@@ -252,7 +306,9 @@ class Publisher:
                     written[reader] = None
             if topic in local.by_topic:
                 local.deliver(local.by_topic[topic], local.name, payloads)
-        self.newest = self.stamp = stamp
+        # Only now, because a watermark that was put off must not cover the messages above.
+        self.stamp = stamp
+        self.newest = stamp
         if self.log.appended >= self._polled + POLL_BYTES:
             self._polled = self.log.appended
             for reader in readers:
@@ -278,7 +334,8 @@ class Publisher:
     def request_confirmation(self) -> None:
         """Ask the readers to confirm all messages so far, and announce that this process idles."""
         if not (self.is_idle or self.is_sealed):
-            self.is_idle, self.wanted = True, self.newest
+            self.is_idle = True
+            self.wanted = self.newest
             self.tick()
 
     def set_sealed(self, is_sealed: bool) -> None:
@@ -298,9 +355,10 @@ class Publisher:
         self.disconnect(name)
         budget = self._budgets.get(name) or TokenBucket(REPLAY_RATE, REPLAY_BURST)
         self._budgets.put(name, budget, BUDGETS_MAX)
-        reader = self.readers[name] = Reader(self, name, life, budget)
-        hello = wire.HELLO.pack(*self._process, self.next_stamp())
-        if self.wanted != NEVER:
+        reader = Reader(self, name, life, budget)
+        self.readers[name] = reader
+        hello = wire.HELLO.pack(self._life, self._first_stamp, self.next_stamp())
+        if self.wanted != NEVER:  # a flush or a drain may wait for this reader's confirmation
             reader.mark()
         return reader, hello
 
@@ -326,5 +384,5 @@ def _batches(messages: list[tuple[str, bytes]]) -> Iterator[tuple[str, list[byte
             payloads = []
             size = 0
         payloads.append(payload)
-        size += len(payload) + 4
+        size += len(payload) + 4  # a batch also holds the length of each payload
     yield current, payloads
