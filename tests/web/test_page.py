@@ -15,7 +15,7 @@ from trio_gossip._model.addresses import Address
 from trio_gossip._util.version import VERSION
 from trio_gossip.web import serve_page
 from trio_gossip.web._app import STREAMS_MAX, Site
-from trio_gossip.web._auth import Guard
+from trio_gossip.web._auth import AccessGuard
 from trio_gossip.web._serve import Web
 from trio_gossip_transports import MemoryNetwork
 
@@ -53,7 +53,7 @@ async def ask(app, path, *, headers=HERE):
 @pytest.mark.long
 async def test_the_api_serves_members_state_explanations_and_metrics(gossip_network):
     async with gossip_network.clusters("a", "b", "c", tags={"role": "<b>"}) as (a, _, _):
-        app = Guard(Site(a, "shop").app, "", 7980)
+        app = AccessGuard(Site(a, "shop").app, "", 7980)
         a.state.set("load", b"1")
         a.shared.set("leader", b"<i>")
         await gossip_network.run_for(5)
@@ -83,7 +83,7 @@ async def test_the_api_serves_members_state_explanations_and_metrics(gossip_netw
 @pytest.mark.long
 async def test_a_member_that_is_cut_off_is_alive_and_not_ready(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, _, _):
-        app = Guard(Site(a, "").app, "", 7980)
+        app = AccessGuard(Site(a, "").app, "", 7980)
         assert [(await ask(app, path))[0] for path in ("/livez", "/readyz")] == [200, 200]
         gossip_network.partition({"a"}, {"b", "c"})
         await gossip_network.run_for(60)
@@ -96,7 +96,7 @@ async def test_a_member_that_is_cut_off_is_alive_and_not_ready(gossip_network):
 
 async def test_cross_origin_and_dns_rebinding_requests_are_rejected(gossip_network):
     async with gossip_network.clusters("a") as (a,):
-        app = Guard(Site(a, "").app, "", 7980)
+        app = AccessGuard(Site(a, "").app, "", 7980)
         for host in ("127.0.0.1:1", "[::1]:7980", "localhost"):
             assert (await ask(app, "/members", headers={"host": host}))[0] == 200
         # DNS rebinding: a foreign host name that resolves to 127.0.0.1.
@@ -113,7 +113,7 @@ async def test_cross_origin_and_dns_rebinding_requests_are_rejected(gossip_netwo
 
 async def test_other_machines_need_the_token(gossip_network):
     async with gossip_network.clusters("a") as (a,):
-        app = Guard(Site(a, "").app, TOKEN, 7980)
+        app = AccessGuard(Site(a, "").app, TOKEN, 7980)
         there = {"host": "10.0.0.1:7980"}
 
         async def status(path="/members", **headers):
@@ -136,7 +136,7 @@ async def test_a_token_link_sets_a_cookie_and_redirects_without_the_token(gossip
             """Log in with a token; return the cookie that a browser would keep, and the redirect
             target.
             """
-            app = Guard(Site(a, "").app, token, port)
+            app = AccessGuard(Site(a, "").app, token, port)
             assert (await ask(app, path, headers=there | {"authorization": f"Bearer {token}"}))[
                 0
             ] == 200

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 _by_loop: Final[weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, list[Delivery]]] = (
     weakref.WeakKeyDictionary()
 )
+"""The deliveries that each loop awaits when it stops. A loop is listed once it has been hooked."""
 
 
 class Delivery:
@@ -40,13 +41,14 @@ class Delivery:
         try:
             loop = asyncio.get_running_loop()
         except RuntimeError:
-            pass
-        else:
-            if self._loop is None or self._loop() is not loop:
-                self._loop = weakref.ref(loop)
-                _wait_at_stop(loop, self)
-            return
-        self.wait()
+            loop = None
+        if loop is None:
+            self.wait()
+        elif (
+            self._loop is None or self._loop() is not loop
+        ):  # only a loop's first message registers
+            self._loop = weakref.ref(loop)
+            _wait_at_stop(loop, self)
 
     def wait_for_loop(self) -> None:
         """Wait on behalf of a loop, which has to register again with its next message."""
@@ -64,11 +66,14 @@ class Delivery:
 
 
 def _wait_at_stop(loop: asyncio.AbstractEventLoop, delivery: Delivery) -> None:
+    """Make a loop wait for a delivery when it is next stopped or closed."""
+
     def wait_and(method: Callable[[], None]) -> None:
-        due, _by_loop[loop] = _by_loop[loop], []
+        due = _by_loop[loop]
+        _by_loop[loop] = []
         try:
-            for each in due:
-                each.wait_for_loop()
+            for registered in due:
+                registered.wait_for_loop()
         finally:
             method()
 
@@ -77,5 +82,11 @@ def _wait_at_stop(loop: asyncio.AbstractEventLoop, delivery: Delivery) -> None:
         for name in ("stop", "close"):
             with suppress(AttributeError):  # a loop that is written in C may have no attributes
                 setattr(loop, name, partial(wait_and, getattr(loop, name)))
-    others = (each for each in _by_loop.get(loop, ()) if each is not delivery)
-    _by_loop[loop] = [delivery, *(each for each in others if each.cluster.is_running)]
+    # Each delivery is listed once, and those of stopped members are dropped, so that the list of a
+    # loop that never stops does not grow.
+    others = [
+        other
+        for other in _by_loop.get(loop, ())
+        if other is not delivery and other.cluster.is_running
+    ]
+    _by_loop[loop] = [delivery, *others]

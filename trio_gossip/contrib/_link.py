@@ -51,8 +51,11 @@ class Link:
         self._joiner = Joiner(losses)
         self._splitting = threading.RLock()
         self._split_count = 0
+        """The number of messages that were split. It tells their parts apart."""
         self._unconfirmed = 0
+        """The bytes that were published in the current window; see :data:`WINDOW_BYTES`."""
         self._window_at = time.monotonic()
+        """The time at which the current window began."""
 
     def publish(self, topic: str, payload: bytes, *, confirm: bool = False) -> None:
         """Publish a message. A burst or a large message blocks while the receivers are behind.
@@ -85,10 +88,13 @@ class Link:
 
     def _end_window(self) -> bool:
         """Begin to count anew, and return whether the bytes so far were a burst."""
-        began, self._window_at, self._unconfirmed = self._window_at, time.monotonic(), 0
+        began = self._window_at
+        self._window_at = time.monotonic()
+        self._unconfirmed = 0
         return self._window_at - began < WINDOW_SECONDS
 
     def _publish_parts(self, topic: str, payload: bytes) -> None:
+        """Publish a large message in parts, and wait for the receivers after each window."""
         if len(payload) > MESSAGE_BYTES_MAX:
             raise LocalProtocolError(
                 f"a message has at most {MESSAGE_BYTES_MAX} bytes, not {len(payload)}"
@@ -112,4 +118,6 @@ class Link:
             self._joiner.forget(item.sender)
             self.losses.record_gap(item)
             return None
-        return None if item.sender == self.name else self._joiner.add(item.sender, item.payload)
+        if item.sender == self.name:  # the adapter has delivered its own message directly
+            return None
+        return self._joiner.add(item.sender, item.payload)

@@ -46,6 +46,8 @@ class Losses:
             if not warning or now < self._quiet_until.get(kind, now):
                 return
             self._quiet_until[kind] = now + WARNING_SECONDS
+        # A log handler that sends through the adapter holds its lock meanwhile, so logging from the
+        # sending thread could deadlock.
         thread = threading.Thread(target=logger.warning, args=(warning, *args), daemon=True)
         with suppress(RuntimeError):  # the interpreter is exiting
             thread.start()

@@ -39,6 +39,8 @@ def split(payload: bytes, number: int) -> Iterator[bytes]:
 
 @attrs.define
 class _Partial:
+    """The first parts of a message, with their headers, and its sender's number for it."""
+
     number: int
     parts: list[bytes] = attrs.Factory(list[bytes])
 
@@ -56,14 +58,16 @@ class Joiner:
 
         A message is skipped if it began before the subscription, or if a gap has interrupted it.
         """
-        if len(payload) < _HEADER.size or payload[0] != _MARKER:
+        if len(payload) < _HEADER.size or payload[0] != _MARKER:  # it was not split
             return payload
         _, number, index, count = _HEADER.unpack_from(payload)
         if index == 0:
             self.forget(sender)
             self._partial[sender] = _Partial(number)
         partial = self._partial.get(sender)
-        if partial is None or (partial.number, len(partial.parts)) != (number, index):
+        if partial is None:  # its first part was missed
+            return None
+        if number != partial.number or index != len(partial.parts):  # a part in between was missed
             self.forget(sender)
             return None
         partial.parts.append(payload)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 import time
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from zlib import crc32
 
 from trio_gossip import LocalProtocolError
@@ -40,9 +40,17 @@ _ROOMS_FEATURE: Final = 1
 """The bit in ``Member.features`` of the builds whose managers read the topics of rooms."""
 
 
+class _MixedCheck(NamedTuple):
+    """The result of :meth:`RoomTopics._check_mixed`, with the cluster's version and the time."""
+
+    is_mixed: bool
+    version: int
+    checked_at: float
+
+
 def _number_of(namespace: object, room: object) -> int | None:
     """Return the number of a room's topic, or None if processes might disagree about it."""
-    if type(room) is str and type(namespace) is str:  # the same result, for every emit
+    if type(room) is str and type(namespace) is str:  # a fast path with the same result
         return crc32(f"{namespace}\0{room}".encode("utf-8", "surrogatepass")) % ROOM_TOPICS_MAX
     if isinstance(room, str):
         name = str.encode(room, errors="surrogatepass")
@@ -72,13 +80,14 @@ class RoomTopics:
         """The rooms that have clients in this process, by the number of their topic."""
         self._entering: dict[int, float] = {}
         """The time until which each topic is avoided."""
-        self._view = True, -1, -math.inf
-        """Whether the cluster was mixed, at which version, and when. Threads replace it whole."""
+        self._last_check = _MixedCheck(is_mixed=True, version=-1, checked_at=-math.inf)
+        """Any thread may publish, so this is only ever replaced as a whole."""
 
     def subscribe(self, host_id: str) -> None:
         """Subscribe to the common topic, and to the acknowledgements for this process."""
         own = f"{self._prefix}{_number_of('', host_id)}"
         self.subscription = self.link.subscribe(self._common, own)
+        # As a local room, that topic is kept when another room with its number becomes empty.
         self.update("", host_id, is_local=True)
 
     def update(self, namespace: str, room: object, *, is_local: bool) -> None:
@@ -109,17 +118,25 @@ class RoomTopics:
                 self._entering[number] = now + ENTERING_SECONDS
             if method != "emit":  # a change must not wait until a new subscription has spread
                 return self._common
-        if number is None or now < self._entering.get(number, -math.inf) or self._may_be_mixed(now):
+        if number is None:
+            return self._common
+        if now < self._entering.get(number, -math.inf):  # a worker may not have subscribed yet
+            return self._common
+        if self._check_mixed(now):
             return self._common
         return f"{self._prefix}{number}"
 
-    def _may_be_mixed(self, now: float) -> bool:
-        """Return whether a member may read only the common topic, or no member is known yet."""
+    def _check_mixed(self, now: float) -> bool:
+        """Find out whether a member may read only the common topic, or no peer is known yet.
+
+        Listing the members costs more than publishing, so the result is kept until they change.
+        """
         version = self.link.cluster.version
-        is_mixed, checked, checked_at = self._view
-        if version != checked or (is_mixed and now > checked_at + MEMBERS_SECONDS):
+        is_mixed, checked_version, checked_at = self._last_check
+        # A member's features can be repaired without a new version; see MEMBERS_SECONDS.
+        if version != checked_version or (is_mixed and now > checked_at + MEMBERS_SECONDS):
             members = self.link.cluster.members()
-            have_rooms = all(each.features & _ROOMS_FEATURE for each in members)
+            have_rooms = all(member.features & _ROOMS_FEATURE for member in members)
             is_mixed = len(members) < 2 or not have_rooms
-            self._view = is_mixed, version, now
+            self._last_check = _MixedCheck(is_mixed, version, now)
         return is_mixed

@@ -13,21 +13,19 @@ the cluster.
 from __future__ import annotations
 
 import asyncio
-import hashlib
 import math
 import secrets
 import threading
 import time
-import weakref
-from collections import OrderedDict, deque
+from collections import OrderedDict
 from contextlib import suppress
-from functools import lru_cache
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 import msgpack
 
 from trio_gossip import ClusterStoppedError, GossipError, LocalProtocolError
+from trio_gossip.contrib._channel import HeldName, LocalChannel, owner_of, token_of, wake
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -85,50 +83,6 @@ def unpack(data: bytes) -> Any:
         return None
 
 
-@lru_cache(maxsize=4096)
-def token_of(member: str) -> str:
-    """Return the token that identifies a member in channel names, which allow few characters."""
-    return hashlib.sha256(member.encode()).hexdigest()[:16]
-
-
-def owner_of(channel: str) -> str:
-    """Return the token of the member that owns a channel."""
-    return channel.partition("!")[0].rpartition(".")[2]
-
-
-class _Name(str):
-    """A channel's name as its creator got it. The channel stays open while this object exists."""
-
-    __slots__ = ("__weakref__",)
-
-    def __str__(self) -> str:
-        return self
-
-    def __reduce__(self) -> tuple[type[str], tuple[str]]:
-        return str, (super().__str__(),)
-
-
-class _Channel:
-    """A bounded queue."""
-
-    __slots__ = ("capacity", "groups", "held", "name", "queue", "receivers", "size", "waiters")
-
-    def __init__(self, name: str, held: _Name, capacity: int) -> None:
-        self.name = name
-        self.held = weakref.ref(held)
-        self.capacity = capacity
-        self.queue: deque[tuple[float, bytes]] = deque()
-        self.size = 0
-        self.receivers = 0
-        self.groups: set[str] = set()
-        self.waiters: list[asyncio.Future[None]] = []
-
-    def pop(self) -> bytes:
-        body = self.queue.popleft()[1]
-        self.size -= len(body)
-        return body
-
-
 class Router:
     """The router that delivers messages to one member's channels, from any thread or event loop.
 
@@ -145,12 +99,12 @@ class Router:
         self._group_topic = f"{prefix}/group/"
         # Reentrant: the garbage collector may finalize an abandoned `receive` at any point.
         self._lock = threading.RLock()
-        self._channels: dict[str, _Channel] = {}
-        self._unread: OrderedDict[_Channel, float] = OrderedDict()
+        self._channels: dict[str, LocalChannel] = {}
+        self._unread: OrderedDict[LocalChannel, float] = OrderedDict()
         """The channels on which no ``receive`` waits, with the time at which to check each."""
         self._check_at = -math.inf
         """A time before which none of them is due."""
-        self._groups: dict[str, set[_Channel]] = {}
+        self._groups: dict[str, set[LocalChannel]] = {}
         self._memberships = 0
         self._absent: set[str] = set()
         """The tokens of the processes that did not appear while ``group_add`` waited."""
@@ -172,27 +126,31 @@ class Router:
 
         Channels has no call that closes a channel.
         """
-        held = _Name(name)
+        held = HeldName(name)
         with self._lock:
             self._close_forgotten()
             if len(self._channels) >= CHANNELS_MAX:
                 self._make_room()
             if self._subscription is None:
                 self._subscribe()
-            channel = self._channels[name] = _Channel(name, held, capacity)
+            channel = LocalChannel(name, held, capacity)
+            self._channels[name] = channel
             self._keep(channel)
         return held
 
-    def _keep(self, channel: _Channel) -> None:
+    def _keep(self, channel: LocalChannel) -> None:
         """Keep a channel on which no ``receive`` waits for another ``expiry`` seconds."""
         self._unread[channel] = time.monotonic() + self._expiry
         self._unread.move_to_end(channel)
 
     def _close_forgotten(self) -> None:
+        """Close each channel that was not read for ``expiry`` seconds, unless its name is held."""
         now = time.monotonic()
+        # Each message calls this, and `_check_at` saves it from looking at the first channel.
         while self._unread and now >= self._check_at:
-            channel, self._check_at = next(iter(self._unread.items()))
-            if self._check_at > now:
+            channel, due_at = next(iter(self._unread.items()))
+            self._check_at = due_at
+            if due_at > now:
                 break
             if channel.held() is None:
                 self._close(channel)
@@ -204,22 +162,27 @@ class Router:
         if not self._unread:
             self._losses.record("refused")
             raise LocalProtocolError(f"a process has at most {CHANNELS_MAX} channels")
-        for channel in tuple(islice(self._unread, CANDIDATES_MAX)):
-            if channel.held() is None:
-                break
-            self._keep(channel)
-        else:
-            channel = next(iter(self._unread))
+        channel = self._pick_for_eviction()
         self._close(channel)
         self._losses.record("evicted", "closed %r to make room for a new channel", channel.name)
 
-    def _close(self, channel: _Channel) -> None:
-        del self._channels[channel.name], self._unread[channel]
+    def _pick_for_eviction(self) -> LocalChannel:
+        """Choose a channel to close, and keep those that were passed over for longer."""
+        for channel in tuple(islice(self._unread, CANDIDATES_MAX)):
+            if channel.held() is None:
+                return channel
+            self._keep(channel)  # so that the next search looks at other channels
+        return next(iter(self._unread))
+
+    def _close(self, channel: LocalChannel) -> None:
+        """Remove a channel on which no ``receive`` waits, and count its unread messages as lost."""
+        del self._channels[channel.name]
+        del self._unread[channel]
         for _ in channel.queue:
             self._losses.record("no_channel")
         self._clear(channel)
 
-    def _clear(self, channel: _Channel) -> None:
+    def _clear(self, channel: LocalChannel) -> None:
         channel.queue.clear()
         channel.size = 0
         for group in tuple(channel.groups):
@@ -239,7 +202,7 @@ class Router:
                     f"cannot read {name!r}: it is closed. Keep the name that new_channel() returned"
                 )
             channel.receivers += 1
-            self._unread.pop(channel, None)
+            self._unread.pop(channel, None)  # a channel that is being read is never closed
         try:
             while True:
                 with self._lock:
@@ -254,7 +217,7 @@ class Router:
                     await waiter
                 finally:
                     with self._lock:
-                        if waiter in channel.waiters:
+                        if waiter in channel.waiters:  # no message has taken it from the list
                             channel.waiters.remove(waiter)
         finally:
             with self._lock:
@@ -262,8 +225,12 @@ class Router:
                 if not channel.receivers:
                     self._keep(channel)
 
-    def _expire(self, channel: _Channel, now: float) -> None:
-        while channel.queue and channel.queue[0][0] <= now:
+    def _expire(self, channel: LocalChannel, now: float) -> None:
+        """Drop a channel's expired messages."""
+        while channel.queue:
+            expires_at, _ = channel.queue[0]
+            if expires_at > now:
+                break
             channel.pop()
             self._losses.record("expired", "dropped a message that %r did not read", channel.name)
 
@@ -287,6 +254,7 @@ class Router:
         return self._process_topic + owner_of(channel), pack([operation, channel, *arguments])
 
     def _send_here(self, name: str, body: bytes) -> bool:
+        """Queue a message on a local channel, and return False only if the channel is full."""
         with self._lock:
             self._close_forgotten()
             if (channel := self._channels.get(name)) is not None:
@@ -299,13 +267,15 @@ class Router:
             self._close_forgotten()
             self._put(tuple(self._groups.get(group, ())), body)
 
-    def _put(self, channels: Iterable[_Channel], body: bytes) -> bool:
+    def _put(self, channels: Iterable[LocalChannel], body: bytes) -> bool:
         """Queue a message on each channel that is not full. Return False if any was full."""
         now = time.monotonic()
         entry = (now + self._expiry, body)
         waiters: list[asyncio.Future[None]] = []
         all_had_room = True
         for channel in channels:
+            # Expired messages must not fill the channel. Testing the first one's time of expiry
+            # here saves a call for each channel of a group.
             if channel.queue and channel.queue[0][0] <= now:
                 self._expire(channel, now)
             if (
@@ -320,7 +290,7 @@ class Router:
             waiters += channel.waiters
             channel.waiters.clear()
         if waiters:
-            _wake(waiters)
+            wake(waiters)
         return all_had_room
 
     # -- groups -------------------------------------------------------------------------
@@ -336,7 +306,8 @@ class Router:
             return
         reply = self.open(self.new_name("reply"), 1)
         try:
-            await self.link.publish_async(*self._operation(operation, name, group, reply))
+            topic, payload = self._operation(operation, name, group, reply)
+            await self.link.publish_async(topic, payload)
             refusal = await self._await_confirmation(name, reply, is_add=operation == "add")
         finally:
             with self._lock:
@@ -353,16 +324,16 @@ class Router:
         while True:
             members = self.link.cluster.members(all=True)
             waited = loop.time() - began
-            member = next((each for each in members if token_of(each.name) == owner), None)
+            member = next((known for known in members if token_of(known.name) == owner), None)
             if member is None:
+                # An unknown owner has either ended long ago, or has only just joined. An addition
+                # waits for it, since the caller's next message to the group would be lost.
                 if not is_add or owner in self._absent:
                     break
                 if waited >= NEWCOMER_SECONDS:
-                    if len(self._absent) >= ABSENT_MAX:
-                        self._absent.clear()
-                    self._absent.add(owner)
+                    self._remember_absent(owner)
                     break
-            elif not member.is_active:
+            elif not member.is_active:  # its channels have ended with it
                 break
             elif waited >= CONFIRM_SECONDS:
                 raise TimeoutError(f"the owner of {name!r} did not confirm the change")
@@ -371,6 +342,11 @@ class Router:
                     return await self.receive(reply)
         self._losses.record("no_channel")  # the name has outlived its process
         return b""
+
+    def _remember_absent(self, owner: str) -> None:
+        if len(self._absent) >= ABSENT_MAX:
+            self._absent.clear()
+        self._absent.add(owner)
 
     def _change_here(self, operation: str, group: str, name: str) -> None:
         with self._lock:
@@ -381,7 +357,7 @@ class Router:
             elif operation == "discard" and group in channel.groups:
                 self._discard(group, channel)
 
-    def _add(self, group: str, channel: _Channel) -> None:
+    def _add(self, group: str, channel: LocalChannel) -> None:
         if self._memberships >= MEMBERSHIPS_MAX:
             self._losses.record("refused")
             raise LocalProtocolError(f"a process has at most {MEMBERSHIPS_MAX} group memberships")
@@ -392,7 +368,7 @@ class Router:
         channel.groups.add(group)
         self._memberships += 1
 
-    def _discard(self, group: str, channel: _Channel) -> None:
+    def _discard(self, group: str, channel: LocalChannel) -> None:
         self._memberships -= 1
         channel.groups.remove(group)
         self._groups[group].remove(channel)
@@ -408,6 +384,7 @@ class Router:
         threading.Thread(target=self._read, name="trio-gossip-channels", daemon=True).start()
 
     def _read(self) -> None:
+        """Handle other processes' messages until the member stops, then wake all receivers."""
         try:
             with suppress(LocalProtocolError):  # the member has stopped
                 for item in self._subscription:
@@ -416,7 +393,8 @@ class Router:
         finally:
             with self._lock:
                 self._has_ended = True
-                _wake([waiter for each in self._channels.values() for waiter in each.waiters])
+                channels = self._channels.values()
+                wake([waiter for channel in channels for waiter in channel.waiters])
 
     def _handle(self, topic: str, payload: bytes) -> None:
         if topic.startswith(self._group_topic):
@@ -426,30 +404,23 @@ class Router:
             case ["send", str(name), bytes(body)]:
                 self._send_here(name, body)
             case ["add" | "discard" as operation, str(name), str(group), str(reply)]:
-                refusal = b""
-                try:
-                    self._change_here(operation, group, name)
-                except (GossipError, ValueError) as error:
-                    refusal = str(error).encode()
-                try:
-                    self.link.publish(*self._operation("send", reply, refusal))
-                except (GossipError, ValueError) as error:
-                    self._losses.record("refused", "cannot confirm a group change: %r", error)
+                self._change_and_confirm(operation, group, name, reply)
             case _:
                 self._losses.record_malformed()
 
+    def _change_and_confirm(self, operation: str, group: str, name: str, reply: str) -> None:
+        """Apply another process's group change, and send the outcome to its channel ``reply``.
 
-def _wake(waiters: Iterable[asyncio.Future[None]]) -> None:
-    """Wake receivers from any thread, with one call for each event loop."""
-    by_loop: dict[asyncio.AbstractEventLoop, list[asyncio.Future[None]]] = {}
-    for waiter in waiters:
-        by_loop.setdefault(waiter.get_loop(), []).append(waiter)
-    for loop, futures in by_loop.items():
-        with suppress(RuntimeError):  # the loop is closed
-            loop.call_soon_threadsafe(_resolve, futures)
-
-
-def _resolve(futures: list[asyncio.Future[None]]) -> None:
-    for future in futures:
-        if not future.done():
-            future.set_result(None)
+        The outcome is empty, or the reason for a refusal. Errors are not raised, because they would
+        end the thread that serves all channels.
+        """
+        refusal = b""
+        try:
+            self._change_here(operation, group, name)
+        except (GossipError, ValueError) as error:
+            refusal = str(error).encode()
+        try:
+            topic, payload = self._operation("send", reply, refusal)
+            self.link.publish(topic, payload)
+        except (GossipError, ValueError) as error:
+            self._losses.record("refused", "cannot confirm a group change: %r", error)

@@ -85,10 +85,12 @@ class GossipChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # the base ha
         await asyncio.to_thread(self._member.close)
 
     def _running_router(self) -> Router | None:
+        """Return the router, unless its member has stopped or belongs to a parent process."""
         router = self._router
         return router if router is not None and router.link is self._member.running else None
 
     async def _get_router(self) -> Router:
+        """Return the router of this process's member, and start both if necessary."""
         if (router := self._running_router()) is not None:
             return router
         link = await self._member.start_async()
@@ -130,9 +132,11 @@ class GossipChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # the base ha
             raise LocalProtocolError(
                 f"cannot read {channel!r}: another process created it, or its member has stopped"
             )
-        while not isinstance(message := unpack(await router.receive(channel)), dict):
+        while True:
+            message = unpack(await router.receive(channel))
+            if isinstance(message, dict):
+                return message
             self._member.losses.record_malformed()
-        return message
 
     async def group_add(self, group: str, channel: str) -> None:
         """Add a channel of any process to a group."""
@@ -145,7 +149,8 @@ class GossipChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # the base ha
     async def _change_group(self, operation: str, group: str, channel: str) -> None:
         self.require_valid_group_name(group)
         self._check_channel(channel)
-        await (await self._get_router()).change_group(operation, group, channel)
+        router = await self._get_router()
+        await router.change_group(operation, group, channel)
 
     async def group_send(self, group: str, message: dict[str, Any]) -> None:
         """Send to every channel of a group, skipping channels that are full."""

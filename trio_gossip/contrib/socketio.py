@@ -44,11 +44,12 @@ class _Stopped(BaseException):
 
 
 class _OnTopics:
-    """The mixin that both managers share. It must precede python-socketio's class in their
-    bases.
-    """
+    """The mixin that both managers share. It must come first in their bases."""
 
     name = "trio-gossip"
+
+    # python-socketio's class sets these, the first one through `host_id`.
+    _host_id: str
     server: Any
     json: Any
     write_only: bool
@@ -70,6 +71,7 @@ class _OnTopics:
         self._member = ProcessMember(options, ("channel", "write_only", "logger", "json"))
         self._topics: RoomTopics | None = None
         self._server_pid = 0
+        """The id of the process that serves clients, or 0 before it has begun to."""
 
     @property
     def host_id(self) -> str:
@@ -96,19 +98,23 @@ class _OnTopics:
     def _use(self, link: Link) -> RoomTopics:
         """Return a running member's topics. In a server, subscribe and start the listener."""
         topics = self._topics
+        # A server that has subscribed with this member needs no lock.
         if topics is not None and topics.link is link and topics.subscription is not None:
             return topics
         with link.lock:
+            # After a fork or a `close`, the topics are those of an earlier member.
             if self._topics is None or self._topics.link is not link:
                 self._topics = RoomTopics(link, self.channel)
             topics = self._topics
+            # Only a server listens. A job that it forks must not listen for its parent's clients.
             if topics.subscription is None and self._is_serving and not self.write_only:
                 topics.subscribe(self.host_id)
+                # Clients may have entered rooms before this member started.
                 for namespace, rooms in tuple(self.rooms.items()):
                     for room in tuple(rooms):
                         topics.update(namespace, room, is_local=True)
                 base: Any = super()
-                base.initialize()
+                base.initialize()  # starts the task or thread that calls `_listen`
             return topics
 
     def basic_enter_room(self, sid: str, namespace: str, room: Any, eio_sid: Any = None) -> None:
@@ -124,6 +130,7 @@ class _OnTopics:
         self._room_changed(namespace, room)
 
     def _room_changed(self, namespace: str, room: object) -> None:
+        """Update the subscription. Without a running member, :meth:`_use` does that later."""
         topics = self._topics
         if topics is not None and topics.link is self._member.running:
             with topics.link.lock:
@@ -141,7 +148,8 @@ class _OnTopics:
             message = dict(message)
             packet: Any = Packet
             arguments, attachments = packet.deconstruct_binary(list(message.pop("args")))
-            message["binary_args"] = [arguments, *(b64encode(a).decode() for a in attachments)]
+            encoded = [b64encode(attachment).decode() for attachment in attachments]
+            message["binary_args"] = [arguments, *encoded]
         payload: bytes = self.json.dumps(message).encode()
         return payload
 
@@ -155,7 +163,7 @@ class _OnTopics:
                 if "binary_args" in message:
                     arguments, *attachments = message["binary_args"]
                     message["args"] = Packet.reconstruct_binary(
-                        arguments, [b64decode(each) for each in attachments]
+                        arguments, [b64decode(encoded) for encoded in attachments]
                     )
                 return message
         link.losses.record_malformed()
@@ -257,9 +265,8 @@ class GossipManager(_OnTopics, PubSubManager):  # type: ignore[misc]  # an untyp
 
     def _publish(self, data: dict[str, Any]) -> None:
         topics = self._use(self._member.running or self._member.start())
-        topics.link.publish(
-            topics.topic_for(data), self._encode(data), confirm=not self._is_serving
-        )
+        is_job = not self._is_serving  # it may end without running exit handlers
+        topics.link.publish(topics.topic_for(data), self._encode(data), confirm=is_job)
 
     def _listen(self) -> Iterator[Any]:
         topics = self._topics

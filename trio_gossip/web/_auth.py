@@ -19,7 +19,7 @@ PROBES: Final = frozenset({"/livez", "/readyz"})
 _LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})
 
 
-class Guard:
+class AccessGuard:
     """ASGI middleware for token authentication and protection against cross-site requests.
 
     Any web page can make a browser send requests to loopback. Without a token, the ``Host`` header
@@ -44,28 +44,32 @@ class Guard:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Reject or redirect a request, or pass it to the application."""
-        await (self._refusal(scope) or self._app)(scope, receive, send)
+        response = self._intercept(scope)
+        if response is None:
+            await self._app(scope, receive, send)
+        else:
+            await response(scope, receive, send)
 
-    def _refusal(self, scope: Scope) -> Response | None:
+    def _intercept(self, scope: Scope) -> Response | None:
+        """Return the rejection or redirect for a request, or None if it may pass."""
         if scope["path"] in PROBES:
             return None
         headers = Headers(scope=scope)
         host = headers.get("host", "")
         origin = headers.get("origin")
-        if origin is not None and origin.partition("://")[2] != host:
-            return PlainTextResponse("cross-origin requests are not allowed\n", 403)
+        if origin is not None:
+            _, _, origin_host = origin.partition("://")
+            if origin_host != host:  # a page of another site has made the browser send this
+                return PlainTextResponse("cross-origin requests are not allowed\n", 403)
         if not self._token:
+            # Another site's name may resolve to loopback. Its requests then have their own origin.
             if _host_of(host) in _LOOPBACK:
                 return None
             return PlainTextResponse("use the host name localhost or 127.0.0.1\n", 421)
         query = QueryParams(scope["query_string"])
         if self._is_token(query.get("token", "").encode()):
             return self._redirect(scope["path"], query)
-        scheme, _, bearer = headers.get("authorization", "").partition(" ")
-        if scheme.lower() == "bearer" and self._is_token(bearer.strip().encode("latin-1")):
-            return None
-        known = cookie_parser(headers.get("cookie", "")).get(self._cookie, "")
-        if hmac.compare_digest(known.encode(), self._cookie_value.encode()):
+        if self._has_bearer_token(headers) or self._has_cookie(headers):
             return None
         return PlainTextResponse(
             "token required: use ?token=... or the header Authorization: Bearer ...\n",
@@ -73,11 +77,22 @@ class Guard:
             {"WWW-Authenticate": "Bearer"},
         )
 
+    def _has_bearer_token(self, headers: Headers) -> bool:
+        scheme, _, bearer = headers.get("authorization", "").partition(" ")
+        # starlette has decoded the header as Latin-1, so this restores the bytes that were sent.
+        return scheme.lower() == "bearer" and self._is_token(bearer.strip().encode("latin-1"))
+
+    def _has_cookie(self, headers: Headers) -> bool:
+        value = cookie_parser(headers.get("cookie", "")).get(self._cookie, "")
+        return hmac.compare_digest(value.encode(), self._cookie_value.encode())
+
     def _redirect(self, path: str, query: QueryParams) -> Response:
         """Set the cookie, and redirect to the same URL without the token."""
         rest = urlencode([(name, value) for name, value in query.multi_items() if name != "token"])
         # Use a relative URL, since a proxy may serve this under a path prefix.
-        redirect = RedirectResponse(f"./{path.rpartition('/')[2]}{rest and '?'}{rest}", 303)
+        _, _, last_segment = path.rpartition("/")
+        url = f"./{last_segment}?{rest}" if rest else f"./{last_segment}"
+        redirect = RedirectResponse(url, 303)
         # "lax" lets links from other sites lead here.
         redirect.set_cookie(self._cookie, self._cookie_value, httponly=True, samesite="lax")
         return redirect

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
 
 # A line break in a label is escaped, so no label can look like the start of a family.
 _FAMILY: Final = re.compile(rb"^(# HELP (\S+) .*\n# TYPE .*\n)((?:[^#\n].*\n)*)", re.MULTILINE)
+"""One family of metrics: its two lines of header, its name, and the lines of its series."""
 _ESCAPES: Final = str.maketrans({"\\": r"\\", "\n": r"\n", '"': r"\""})
 
 
@@ -49,7 +50,9 @@ def merge(found: Mapping[Identity, bytes]) -> bytes:
     families: dict[bytes, list[bytes]] = {}
     for identity, metrics in found.items():
         cluster, member = (label.translate(_ESCAPES) for label in identity)
-        up.append(f'{name}{{cluster="{cluster}",member="{member}"}} {bool(metrics):d}\n')
+        value = 1 if metrics else 0
+        up.append(f'{name}{{cluster="{cluster}",member="{member}"}} {value}\n')
         for header, family, series in _FAMILY.findall(metrics):
             families.setdefault(family, [header]).append(series)
-    return b"".join(part for each in families.values() for part in each) + "".join(up).encode()
+    merged = b"".join(part for parts in families.values() for part in parts)
+    return merged + "".join(up).encode()

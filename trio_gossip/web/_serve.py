@@ -20,7 +20,7 @@ from trio_gossip._util.binding import allow_rebinding, is_in_use, share_port, ta
 from trio_gossip._util.logs import get_logger
 from trio_gossip._util.variables import WHOLE_PLACEHOLDER, checked_variable, unquoted
 from trio_gossip.web._app import Site
-from trio_gossip.web._auth import Guard
+from trio_gossip.web._auth import AccessGuard
 from trio_gossip.web._exposition import render
 from trio_gossip.web._http import Server
 from trio_gossip.web._workers import WORKERS_MAX, Identity, Workers
@@ -133,6 +133,7 @@ class Web:
             OSError: The address cannot be bound.
         """
         self._listening = self._bind()
+        # For port 0, the system has chosen the port.
         self._wanted = Address(self._wanted.host, self._listening.getsockname()[1])
         logger.info("the live page is at %s", self.address)
 
@@ -165,7 +166,8 @@ class Web:
     async def run(self, cluster: Cluster[Any]) -> None:
         """Serve until the cluster stops, first waiting for the address if it is in use."""
         workers = Workers(Identity(cluster.config.cluster, cluster.config.name), self._token)
-        await self._serve(cluster, workers, await self._wait_for_address(cluster, workers))
+        listening = await self._wait_for_address(cluster, workers)
+        await self._serve(cluster, workers, listening)
 
     async def _stand_in(self, cluster: Cluster[Any], workers: Workers) -> None:
         """Serve the address beside the process that has it, if the system allows that."""
@@ -181,10 +183,12 @@ class Web:
         self, cluster: Cluster[Any], workers: Workers, listening: socket.socket
     ) -> None:
         site = Site(cluster, cluster.config.cluster, workers)
-        server = Server(Guard(site.app, self._token, self._wanted.port), listening, workers.serve)
+        server = Server(
+            AccessGuard(site.app, self._token, self._wanted.port), listening, workers.serve
+        )
         async with trio.open_nursery() as nursery:
             nursery.start_soon(server.run)
-            await site.keep_events()
+            await site.keep_events()  # returns when the cluster stops
             nursery.cancel_scope.cancel()
 
     async def _wait_for_address(self, cluster: Cluster[Any], workers: Workers) -> socket.socket:
@@ -205,6 +209,6 @@ class Web:
                     WORKERS_MAX,
                 )
             await trio.sleep_until(max(retry_at, trio.current_time() + _HANDOVER_SECONDS))
-            with suppress(OSError):
+            with suppress(OSError):  # the address is still in use
                 self.listen()
         return self._listening

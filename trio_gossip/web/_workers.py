@@ -56,8 +56,11 @@ _REQUEST: Final = (
     b"CONNECT workers:0 HTTP/1.1\r\nHost: localhost\r\nWorker: %b\r\nProof: %b\r\n\r\n"
 )
 _LENGTH: Final = struct.Struct("!I")
+
+# The flags in the byte that the serving process sends. A heartbeat may have none.
 _WANTS_METRICS: Final = 1
 _IS_DEPUTY: Final = 2
+
 _GONE: Final = (OSError, EOFError, trio.BrokenResourceError)
 
 logger = get_logger("trio_gossip.web.serving")
@@ -71,7 +74,7 @@ class Identity(NamedTuple):
 
 
 @attrs.define
-class _Reply:
+class _MetricsReply:
     """The metrics of one process, which are empty until they have arrived."""
 
     done: trio.Event = attrs.Factory(trio.Event)
@@ -84,13 +87,15 @@ class _Worker:
     def __init__(self, stream: trio.SocketStream) -> None:
         self.is_deputy = False
         self._stream = stream
-        self._reply: _Reply | None = None
+        self._reply: _MetricsReply | None = None
+        """The place for the reply to the open request, if there is one."""
         self._unsent = trio.Semaphore(0)
+        """Released when a request is opened, and acquired by the task that sends it."""
 
-    def request(self) -> _Reply:
+    def request(self) -> _MetricsReply:
         """Request the metrics, unless a request is open, and return the place for the reply."""
         if self._reply is None:
-            self._reply = _Reply()
+            self._reply = _MetricsReply()
             self._unsent.release()
         return self._reply
 
@@ -101,11 +106,11 @@ class _Worker:
             with suppress(*_GONE):
                 while True:
                     (size,) = _LENGTH.unpack(await _receive(self._stream, _LENGTH.size))
-                    if self._reply is None or size > METRICS_BYTES_MAX:
+                    if self._reply is None or size > METRICS_BYTES_MAX:  # unasked, or too large
                         break
                     self._reply.metrics = await _receive(self._stream, size)
                     self._end_request()
-            self._end_request()
+            self._end_request()  # a scrape must not wait for a process that is gone
             nursery.cancel_scope.cancel()
 
     def _end_request(self) -> None:
@@ -114,6 +119,7 @@ class _Worker:
             self._reply = None
 
     async def _send(self, greeting: bytes) -> None:
+        """Send the greeting, and then one byte for each request or heartbeat."""
         with suppress(*_GONE):
             await self._stream.send_all(greeting)
             while True:
@@ -121,7 +127,9 @@ class _Worker:
                 with trio.move_on_after(HEARTBEAT_SECONDS):
                     await self._unsent.acquire()
                     flags = _WANTS_METRICS
-                await self._stream.send_all(bytes([flags | _IS_DEPUTY * self.is_deputy]))
+                if self.is_deputy:
+                    flags |= _IS_DEPUTY
+                await self._stream.send_all(bytes([flags]))
 
 
 class Workers:
@@ -150,15 +158,20 @@ class Workers:
         """Serve a ``CONNECT`` request until its process disconnects; return False to refuse it."""
         claim = headers.get(b"worker", b"")
         proof = self._proof(b"worker", claim)
-        if not (hmac.compare_digest(headers.get(b"proof", b""), proof) and _is_local(stream)):
+        if not hmac.compare_digest(headers.get(b"proof", b""), proof):  # it has another token
+            return False
+        if not _is_local(stream):  # only a process of this host can share the address
             return False
         identity = _parse_claim(claim)
+        if identity is None:
+            return False
         # Prometheus rejects a series that occurs twice.
-        if identity is None or identity == self._identity or identity in self._attached:
+        if identity == self._identity or identity in self._attached:
             return False
         if len(self._attached) >= WORKERS_MAX:
             return False
-        self._attached[identity] = worker = _Worker(stream)
+        worker = _Worker(stream)
+        self._attached[identity] = worker
         self._appoint_deputy()
         try:
             await worker.run(self._greeting(claim))
@@ -169,7 +182,8 @@ class Workers:
 
     def _appoint_deputy(self) -> None:
         if self._attached:
-            next(iter(self._attached.values())).is_deputy = True
+            oldest = next(iter(self._attached.values()))
+            oldest.is_deputy = True
 
     async def attach(
         self,
@@ -186,6 +200,7 @@ class Workers:
         Returns:
             Whether that process has accepted this one before the deadline.
         """
+        # The random part makes the server's proof valid for this connection only.
         claim = json.dumps([*self._identity, os.urandom(16).hex()]).encode()
         greeting = self._greeting(claim)
         is_accepted = False
@@ -201,14 +216,25 @@ class Workers:
             stream = trio.SocketStream(socket)
             await stream.send_all(_REQUEST % (claim, self._proof(b"worker", claim)))
             is_accepted = hmac.compare_digest(await _receive(stream, len(greeting)), greeting)
-            scope.deadline = math.inf
-            is_deputy = False
-            while is_accepted and (data := await _listen(stream, stand_in if is_deputy else None)):
-                is_deputy = bool(data[0] & _IS_DEPUTY)
-                if data[0] & _WANTS_METRICS:
-                    metrics = self._render_safely(render)
-                    await stream.send_all(_LENGTH.pack(len(metrics)) + metrics)
+            scope.deadline = math.inf  # only the handshake has a time limit
+            if is_accepted:
+                await self._answer_requests(stream, render, stand_in)
         return is_accepted
+
+    async def _answer_requests(
+        self,
+        stream: trio.SocketStream,
+        render: Callable[[], bytes],
+        stand_in: Callable[[], Awaitable[None]],
+    ) -> None:
+        """Send the metrics whenever the serving process asks, until it ends or falls silent."""
+        is_deputy = False
+        while data := await _listen(stream, stand_in if is_deputy else None):
+            flags = data[0]
+            is_deputy = bool(flags & _IS_DEPUTY)
+            if flags & _WANTS_METRICS:
+                metrics = self._render_safely(render)
+                await stream.send_all(_LENGTH.pack(len(metrics)) + metrics)
 
     def _render_safely(self, render: Callable[[], bytes]) -> bytes:
         """Return the metrics, or log why there are none. No scrape may take the member down."""
@@ -228,10 +254,12 @@ class Workers:
         return b"HTTP/1.1 200 OK\r\nProof: %b\r\n\r\n" % self._proof(b"server", claim)
 
     def _proof(self, role: bytes, claim: bytes) -> bytes:
+        """Return a proof of having the token. The role keeps a peer from echoing the other's."""
         return hmac.digest(self._token, role + claim, "sha256").hex().encode()
 
 
 def _parse_claim(claim: bytes) -> Identity | None:
+    """Return the identity in a ``Worker`` header, or None if the header is malformed."""
     with suppress(ValueError, RecursionError):
         match json.loads(claim):
             case [str(cluster), str(member), str()]:
@@ -254,7 +282,11 @@ def _is_local(stream: trio.SocketStream) -> bool:
 async def _listen(
     stream: trio.SocketStream, stand_in: Callable[[], Awaitable[None]] | None
 ) -> bytes:
-    """Return the next byte, or nothing at the stream's end, or after a silence and ``stand_in``."""
+    """Return the next byte, or nothing if the stream has ended or has fallen silent.
+
+    After ``SILENCE_SECONDS``, ``stand_in`` runs, if there is one. The wait then lasts until it
+    returns, and a byte or the end of the stream cancels it.
+    """
 
     async def watch() -> None:
         await trio.sleep(SILENCE_SECONDS)

@@ -1,0 +1,84 @@
+"""The response of ``/stream``: a member's events and state changes as server-sent events."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from trio_gossip._model.as_json import event_record, text_fields
+from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._runtime.subscription import as_observer
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterable
+
+    from starlette.types import Receive, Send
+
+    from trio_gossip._api.cluster import Cluster
+    from trio_gossip._runtime.state.watch import StateChange
+
+KEEPALIVE_SECONDS: Final = 15.0
+"""Interval between keepalives on an idle ``/stream`` response."""
+
+
+async def send_event_stream(cluster: Cluster, receive: Receive, send: Send) -> None:
+    """Send the response, until the client disconnects or the cluster stops."""
+    headers = [
+        (b"content-type", b"text/event-stream"),
+        (b"cache-control", b"no-store"),
+        (b"x-accel-buffering", b"no"),  # nginx would otherwise buffer the events
+    ]
+    await send({"type": "http.response.start", "status": 200, "headers": headers})
+    async with trio.open_nursery() as nursery:
+        channel, waiting = trio.open_memory_channel[Mapping[str, Any]](0)
+        nursery.start_soon(_cancel_on_disconnect, receive, nursery.cancel_scope)
+        nursery.start_soon(_forward_events, cluster, channel)
+        with suppress(LocalProtocolError):  # the wire protocol may not support state
+            nursery.start_soon(_forward_changes, "state", cluster.state.changes(), channel)
+            nursery.start_soon(_forward_changes, "shared", cluster.shared.changes(), channel)
+        await _send_all(waiting, send)
+        nursery.cancel_scope.cancel()
+
+
+async def _cancel_on_disconnect(receive: Receive, scope: trio.CancelScope) -> None:
+    while (await receive())["type"] != "http.disconnect":
+        pass
+    scope.cancel()
+
+
+async def _forward_events(
+    cluster: Cluster, channel: trio.MemorySendChannel[Mapping[str, Any]]
+) -> None:
+    with as_observer(cluster.events()) as events:
+        async for event in events:
+            await channel.send({"time": round(time.time(), 3), **event_record(event)})
+    await channel.aclose()  # the cluster has stopped, which ends the response
+
+
+async def _forward_changes(
+    plane: str,
+    changes: AsyncIterable[StateChange],
+    channel: trio.MemorySendChannel[Mapping[str, Any]],
+) -> None:
+    async for change in changes:
+        value = None if change.value is None else text_fields("value", change.value)["value"]
+        item = {"owner": change.owner, "key": change.key, "value": value}
+        await channel.send({"event": "state_changed", "plane": plane, **item})
+
+
+async def _send_all(waiting: trio.MemoryReceiveChannel[Mapping[str, Any]], send: Send) -> None:
+    """Send each record as an event, and a comment whenever there is none for a while."""
+    while True:
+        data = b": still here\n\n"
+        with trio.move_on_after(KEEPALIVE_SECONDS):
+            try:
+                data = f"data: {json.dumps(await waiting.receive())}\n\n".encode()
+            except trio.EndOfChannel:
+                await send({"type": "http.response.body", "body": b""})
+                return
+        await send({"type": "http.response.body", "body": data, "more_body": True})
