@@ -26,12 +26,12 @@ logger = get_logger("trio_gossip.tracing")
 
 _SCHEMA_URL: Final = "https://opentelemetry.io/schemas/1.45.0"
 
-_ERRORS: Final = {
+_ERROR_OUTCOMES: Final = {
     SpanKind.CLIENT: ("failed", "invalid", "timed_out", "cancelled"),  # as in gRPC
     SpanKind.SERVER: ("failed",),
     SpanKind.INTERNAL: ("raised", "timed_out"),
 }
-"""The outcomes that give a span the error status."""
+"""The outcomes that give a span the error status. A job's span has the kind ``INTERNAL``."""
 
 
 class TrioGossipInstrumentor:
@@ -81,39 +81,66 @@ class _Span:
         self._context = trace.set_span_in_context(span, parent)
 
     def attach(self) -> Callable[[], None]:
-        return partial(context.detach, context.attach(self._context))
+        """Make this span the current one, and return a function that undoes that."""
+        token = context.attach(self._context)
+        return partial(context.detach, token)
 
     def fields(self) -> dict[str, str]:
+        """Return the trace context that travels with a request."""
         fields: dict[str, str] = {}
         with _logging_errors():
             propagate.inject(fields, self._context)
         return fields
 
     def set_server(self, member: Member) -> None:
+        """Record the member that the call is sent to."""
         self._span.set_attributes(_describe_server(member))
 
     def end(self, outcome: str, error: BaseException | None = None) -> None:
+        """Record the outcome and end the span. Only the first call counts.
+
+        Args:
+            outcome: How the call or run has ended. For a caller's span, ``error`` overrides it.
+            error: The exception that has ended the call or run, if any.
+        """
         if self._has_ended or not self._span.is_recording():
             return
         span = self._span
         self._has_ended = True
-        if error is not None and self._kind is SpanKind.CLIENT:
-            outcome = _client_outcome(error)
+        is_client = self._kind is SpanKind.CLIENT
         is_job = self._kind is SpanKind.INTERNAL
+        if error is not None and is_client:
+            outcome = _client_outcome(error)
         span.set_attribute("trio_gossip.job.outcome" if is_job else "rpc.status_code", outcome)
-        with _logging_errors():
-            if outcome in _ERRORS[self._kind]:
-                span.set_attribute("error.type", outcome if error is None else _type_name(error))
-                span.set_status(StatusCode.ERROR, None if error is None else str(error))
-                if error is not None and self._kind is not SpanKind.CLIENT:  # it is not re-raised
-                    span.record_exception(error)
+        if outcome in _ERROR_OUTCOMES[self._kind]:
+            with _logging_errors():
+                self._set_error(outcome, error)
+        # A separate block, so that the span ends even if its error could not be recorded.
         with _logging_errors():
             span.end()
 
+    def _set_error(self, outcome: str, error: BaseException | None) -> None:
+        """Give the span the error status, and describe the exception if there is one."""
+        span = self._span
+        if error is None:
+            span.set_attribute("error.type", outcome)
+            span.set_status(StatusCode.ERROR, None)
+            return
+        span.set_attribute("error.type", _type_name(error))
+        span.set_status(StatusCode.ERROR, str(error))
+        # A caller's error is raised to the program. That of a handler or a job ends here.
+        if self._kind is not SpanKind.CLIENT:
+            span.record_exception(error)
+
 
 def _client_outcome(error: BaseException) -> str:
+    """Return the outcome of a call that has raised ``error`` to its caller."""
     if isinstance(error, AnswerError):
-        return "declared" if error._fields else "invalid" if error._is_invalid_request else "failed"  # pyright: ignore[reportPrivateUsage] - private to the package
+        if error._fields:  # pyright: ignore[reportPrivateUsage] - private to the package
+            return "declared"  # only a declared error has fields, and it counts as an answer
+        if error._is_invalid_request:  # pyright: ignore[reportPrivateUsage] - private to the package
+            return "invalid"
+        return "failed"
     return "timed_out" if isinstance(error, CallTimeoutError) else "failed"
 
 
@@ -128,18 +155,25 @@ def _describe_server(member: Member) -> dict[str, Any]:
 
 
 class _Tracer:
-    """The spans of calls follow the semantic conventions for RPC. There are none for jobs."""
+    """The source of spans for calls and jobs, which ``TRACING`` holds while tracing is on.
+
+    The spans of calls follow OpenTelemetry's semantic conventions for RPC. Jobs have no such
+    conventions, so their attributes start with ``trio_gossip``.
+    """
 
     def __init__(self, tracer: trace.Tracer) -> None:
         self._tracer = tracer
 
     def capture(self) -> Callable[[], object]:
+        """Return a function that makes the present context current in another task or thread."""
         return partial(context.attach, context.get_current())
 
     def start_client(self, name: str) -> _Span:
+        """Start the caller's span, as a child of the current span."""
         return self._start(name, context.get_current(), SpanKind.CLIENT, {})
 
     def start_server(self, name: str, local: Member, caller: str, fields: dict[str, str]) -> _Span:
+        """Start a handler's span, as a child of the span that the request's ``fields`` name."""
         parent = Context()
         with _logging_errors():
             parent = propagate.extract(fields, parent)
@@ -147,18 +181,24 @@ class _Tracer:
         return self._start(name, parent, SpanKind.SERVER, attributes)
 
     def no_span(self) -> _Span:
+        """Return a span that records nothing, and whose context belongs to no trace."""
         return _Span(trace.INVALID_SPAN, Context(), SpanKind.INTERNAL)
 
     def start_job(self, key: str, member: str, period: float | None) -> _Span:
+        """Start the span of one run of a job, as the root of a new trace."""
         attributes: dict[str, Any] = {"trio_gossip.job.key": key, "trio_gossip.member": member}
         if period is not None:
             attributes["trio_gossip.job.period"] = period
         return self._start(f"job {key}", Context(), SpanKind.INTERNAL, attributes)
 
-    def _start(self, name: str, parent: Context, kind: SpanKind, known: dict[str, Any]) -> _Span:
-        if kind is not SpanKind.INTERNAL:
-            known |= {"rpc.system.name": "trio_gossip", "rpc.method": name}
+    def _start(
+        self, name: str, parent: Context, kind: SpanKind, attributes: dict[str, Any]
+    ) -> _Span:
+        """Start a span. If OpenTelemetry raises an error, return one that records nothing."""
+        is_call = kind is not SpanKind.INTERNAL
+        if is_call:
+            attributes |= {"rpc.system.name": "trio_gossip", "rpc.method": name}
         span: trace.Span = trace.INVALID_SPAN
         with _logging_errors():
-            span = self._tracer.start_span(name, parent, kind, known)
+            span = self._tracer.start_span(name, parent, kind, attributes)
         return _Span(span, parent, kind)

@@ -53,7 +53,7 @@ class DiagnosticsMixin:
         self._driver = driver
         self._joiner = joiner
         if driver.config.wire == "native":
-            driver.rpc_server.add(FORGET, self._forget_for, FORGETTING_MAX)
+            driver.rpc_server.add(FORGET, self._handle_forget, FORGETTING_MAX)
 
     def gone(self) -> list[GoneMember]:
         """Return the members that have failed or left, each with the time and the reason.
@@ -96,16 +96,17 @@ class DiagnosticsMixin:
             raise LocalProtocolError(
                 f"{name} is active: only failed or left members can be forgotten"
             )
-        others = [each for each in members if each.name != driver.config.name]
-        others = others if driver.config.wire == "native" else []
-        found: dict[str, bool | None] = {member.name: None for member in others}
-        found[driver.config.name] = driver.history.forget(name)
+        others: list[Member] = []
+        if driver.config.wire == "native":  # members of other formats have no handler to call
+            others = [member for member in members if member.name != driver.config.name]
+        was_listed: dict[str, bool | None] = {member.name: None for member in others}
+        was_listed[driver.config.name] = driver.history.forget(name)
         limiter = trio.CapacityLimiter(FORGETTING_MAX)
 
         async def forward(member: Member) -> None:
             async with limiter:
                 with trio.move_on_after(FORGET_SECONDS), suppress(GossipError):
-                    found[member.name] = await self._have_forget(member, name)
+                    was_listed[member.name] = await self._ask_to_forget(member, name)
 
         try:
             async with trio.open_nursery() as nursery:
@@ -113,9 +114,9 @@ class DiagnosticsMixin:
                     nursery.start_soon(forward, member)
         except BaseExceptionGroup as group:
             raise_unwrapped(group)
-        return found
+        return was_listed
 
-    async def _have_forget(self, member: Member, name: str) -> bool:
+    async def _ask_to_forget(self, member: Member, name: str) -> bool:
         """Ask ``member`` to forget ``name``, and return whether it had the name listed.
 
         One refusal may mean that the member is busy. Two refusals are taken to mean that it runs a
@@ -126,7 +127,8 @@ class DiagnosticsMixin:
                 return bool(await self._driver.rpc_client.ask(member, FORGET, name.encode()))
         return False
 
-    async def _forget_for(self, question: Question) -> bytes:
+    async def _handle_forget(self, question: Question) -> bytes:
+        """Forget a name for another member. An empty response means that it was not listed."""
         was_listed = self._driver.history.forget(question.payload.decode(errors="replace"))
         return b"forgotten" if was_listed else b""
 
@@ -154,7 +156,10 @@ class DiagnosticsMixin:
             ``"refusing"``, ``"alone"``, ``"wrong clock"`` or ``"slow"``, and a sentence of advice.
             See :ref:`kinds-of-trouble`.
         """
-        return next((each for each in self._troubles().items() if each[1]), None)
+        for kind, advice in self._troubles().items():
+            if advice:
+                return kind, advice
+        return None
 
     def _troubles(self) -> dict[str, str]:
         """Return the advice for every kind of trouble, most serious first; empty if it is absent.
@@ -166,34 +171,42 @@ class DiagnosticsMixin:
         driver.own_thread.check()
         engine = driver.engine
         lag = driver.lag.snapshot().smoothed
-        has_company = sum(each.state is MemberState.ALIVE for each in engine.members()) > 1
-        seeds = self._joiner.silent_seeds()
+        alive_count = sum(member.state is MemberState.ALIVE for member in engine.members())
+        has_company = alive_count > 1  # the count includes this member
+        silent_seeds = self._joiner.silent_seeds()
+
         cut_off = ""
-        slow = ""
         if self._is_cut_off(has_company=has_company):
             cut_off = (
                 "no member responds to this one, so its member list may be stale;"
                 " check its network, and whether all other members are down"
             )
+
+        slow = ""
         if lag > SLOW_SECONDS:
             slow = f"this process is {lag:.1f} s late; give it more CPU, or find what blocks it"
         elif has_company and not cut_off and engine.health_score >= SLOW_SCORE:
+            # Probes without any response raise the score too, so it shows slowness only while
+            # other members do respond.
             slow = (
                 f"others answer this member, but late (health score {engine.health_score});"
                 " check its CPU load and packet loss"
             )
+
+        store_trouble = None if driver.store is None else driver.store.trouble
         return {
             "refused": finding.advice or "",
             "cut off": cut_off,
             "hard to reach": engine.statistics().reach_trouble,
-            "not saving": (driver.store and driver.store.trouble) or "",
+            "not saving": store_trouble or "",
             "refusing": finding.describe_refusing(trio.current_time()) or "",
-            "alone": describe_silence(seeds) if seeds else "",
+            "alone": describe_silence(silent_seeds) if silent_seeds else "",
             "wrong clock": self._describe_clocks(),
             "slow": slow,
         }
 
     def _describe_clocks(self) -> str:
+        """Return the advice for a clock that differs from those of peers, or an empty string."""
         peers = self._driver.expiring.wrong_clocks()
         if not peers:
             return ""
@@ -213,7 +226,13 @@ class DiagnosticsMixin:
         is_unanswered = driver.engine.is_unanswered
         if has_company and not is_unanswered:
             return False
-        known = (*driver.engine.members(), *(each.member for each in self.gone()))
-        missed = {each.name for each in known if each.state is not MemberState.LEFT}
-        missed.discard(driver.config.name)
-        return bool(missed) if is_unanswered else driver.history.silent in missed
+
+        # A member that has left is not expected to respond.
+        known = (*driver.engine.members(), *(entry.member for entry in self.gone()))
+        expected = {member.name for member in known if member.state is not MemberState.LEFT}
+        expected.discard(driver.config.name)
+        if is_unanswered:
+            return bool(expected)
+        # No peer is alive. If the host of the peer that was lost last still responded, the network
+        # works. Otherwise the history has that peer's name.
+        return driver.history.silent in expected

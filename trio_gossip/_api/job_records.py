@@ -19,15 +19,22 @@ JOB_PROBLEMS: Final = ("two runners", "overdue", "failing")
 
 def job_state(status: JobStatus) -> str:
     """Return one of ``JOB_STATES``."""
-    if status.runners or status.is_done:
-        return "running" if status.runners else "done"
+    if status.runners:
+        return "running"
+    if status.is_done:
+        return "done"
     return "waiting" if status.is_wanted else "unoffered"
 
 
 def job_problem(status: JobStatus) -> str | None:
     """Return one of ``JOB_PROBLEMS``, or None."""
-    found = len(status.runners) > 1, status.overdue_seconds, status.failures
-    return next((name for name, applies in zip(JOB_PROBLEMS, found, strict=True) if applies), None)
+    if len(status.runners) > 1:
+        return "two runners"
+    if status.overdue_seconds:
+        return "overdue"
+    if status.failures:
+        return "failing"
+    return None
 
 
 def by_urgency(statuses: Iterable[JobStatus]) -> list[JobStatus]:
@@ -35,6 +42,7 @@ def by_urgency(statuses: Iterable[JobStatus]) -> list[JobStatus]:
 
     def rank(status: JobStatus) -> tuple[bool, int, str]:
         is_well = not (job_problem(status) or status.unsuccessful_seconds)
+        # False sorts before True.
         return is_well, JOB_STATES.index(job_state(status)), status.key
 
     return sorted(statuses, key=rank)

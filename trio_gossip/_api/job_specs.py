@@ -14,6 +14,7 @@ from trio_gossip.services._jobs.job import JobSpec
 from trio_gossip.services._jobs.schedule import PERIOD_MAX, PERIOD_MIN, Every
 
 if TYPE_CHECKING:
+    from trio_gossip.services._jobs.job import Tag
     from trio_gossip.services._jobs.schedule import Schedule
 
 logger = get_logger("trio_gossip.jobs")
@@ -23,10 +24,24 @@ _SECONDS_MAX: Final = 1e12
 
 
 class SpecMaker:
-    """The options that all kinds of job have. Each method adds those of one kind."""
+    """A builder that validates the arguments of a job, and makes its ``JobSpec``.
 
-    def __init__(self, wire: str, key: str, *options: Any, is_added: bool) -> None:
-        tag, majority_of, voters, sticky = options
+    The constructor takes the options that all kinds of job have, and each public method adds those
+    of one kind. ``is_added`` is true for the ``add_*`` methods of a cluster, and false for its
+    ``run_*`` methods.
+    """
+
+    def __init__(
+        self,
+        wire: str,
+        key: str,
+        tag: Tag,
+        majority_of: int | None,
+        voters: Tag,
+        *,
+        sticky: bool,
+        is_added: bool,
+    ) -> None:
         if majority_of is not None and majority_of < 1:
             raise LocalProtocolError(f"majority_of={majority_of} must be at least 1")
         if majority_of is None and voters is not None:
@@ -43,57 +58,78 @@ class SpecMaker:
 
     def once(self, attempts: int | None, timeout: float | None) -> JobSpec:
         """Return the spec of a once-only job."""
-        if attempts is not None and not (_number("attempts", attempts) >= 1 and attempts % 1 == 0):
-            raise LocalProtocolError(f"attempts={attempts} must be a whole number from 1")
+        if attempts is not None:
+            is_valid = _number("attempts", attempts) >= 1 and attempts % 1 == 0
+            if not is_valid:
+                raise LocalProtocolError(f"attempts={attempts} must be a whole number from 1")
         return self._finish(is_once=True, attempts=attempts, timeout=_timeout(timeout))
 
-    def every(self, seconds: float, *options: Any) -> JobSpec:
+    def every(
+        self, seconds: float, timeout: float | None, again: bool, catch_up: float | None
+    ) -> JobSpec:
         """Return the spec of a job with a fixed period."""
         if not PERIOD_MIN <= _number("seconds", seconds) <= PERIOD_MAX:
             raise LocalProtocolError(f"seconds={seconds} must be from {PERIOD_MIN} to ten years")
-        return self._periodic(Every(round(seconds * 1e6)), *options)
+        microseconds = round(seconds * 1e6)
+        return self._periodic(Every(microseconds), timeout, again, catch_up)
 
-    def cron(self, expression: object, zone: object, *options: Any) -> JobSpec:
+    def cron(
+        self,
+        expression: object,
+        zone: object,
+        timeout: float | None,
+        again: bool,
+        catch_up: float | None,
+    ) -> JobSpec:
         """Return the spec of a job with a cron expression."""
         schedule = Cron(expression, zone)
-        if schedule.doubt and self._spec.is_added:
-            raise LocalProtocolError(schedule.doubt)
         if schedule.doubt:
+            # A step such as "*/90" cannot mean what it says. ``add_cron`` rejects it, while
+            # ``run_cron`` must keep running the programs that have one.
+            if self._spec.is_added:
+                raise LocalProtocolError(schedule.doubt)
             logger.warning("the job %r may run too often: %s", self._spec.key, schedule.doubt)
-        return self._periodic(schedule, *options)
+        return self._periodic(schedule, timeout, again, catch_up)
 
     def _periodic(
         self, schedule: Schedule, timeout: float | None, again: bool, catch_up: float | None
     ) -> JobSpec:
-        if catch_up is not None and not _number("catch_up", catch_up) >= 0:
-            raise LocalProtocolError(f"catch_up={catch_up} must be at least 0 seconds")
+        if catch_up is not None:
+            if not _number("catch_up", catch_up) >= 0:  # unlike "< 0", this rejects NaN too
+                raise LocalProtocolError(f"catch_up={catch_up} must be at least 0 seconds")
+            catch_up = min(catch_up, _SECONDS_MAX)
         return self._finish(
             schedule=schedule,
             timeout=_timeout(timeout),
             again=as_boolean("again", again),
-            catch_up=catch_up and min(catch_up, _SECONDS_MAX),
+            catch_up=catch_up,
         )
 
     def _finish(self, **changes: Any) -> JobSpec:
+        """Return the spec with the fields of its kind, if the wire format supports them all."""
         spec = attrs.evolve(self._spec, **changes)
-        needs = {
+        native_features = {
             "sticky jobs": spec.is_sticky,
             "once-only jobs": spec.is_once,
             "again and catch_up": spec.again or spec.catch_up is not None,
         }
-        for what, is_used in needs.items():
+        for what, is_used in native_features.items():
             if is_used and self._wire != "native":
                 raise LocalProtocolError(f"{what} need the native wire, not wire={self._wire!r}")
         return spec
 
 
 def _number(name: str, value: object) -> float:
+    """Return the argument ``name`` if it is a number. Python counts a boolean as one; we do not."""
     if isinstance(value, bool) or not isinstance(value, int | float):
         raise TypeError(f"{name} must be a number, not {type(value).__name__}")
     return value
 
 
 def _timeout(timeout: float | None) -> float | None:
-    if timeout is not None and not _number("timeout", timeout) > 0:
+    """Validate the timeout of a run, and reduce it to the limit."""
+    if timeout is None:
+        return None
+    if not _number("timeout", timeout) > 0:  # unlike "<= 0", this rejects NaN too
         raise LocalProtocolError(f"timeout={timeout} must be more than 0 seconds")
-    return timeout and min(timeout, _SECONDS_MAX)
+    return min(timeout, _SECONDS_MAX)

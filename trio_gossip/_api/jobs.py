@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple, cast
+from typing import TYPE_CHECKING, TypeVar, TypeVarTuple, cast
 
 from trio_gossip._api.job_specs import SpecMaker
 from trio_gossip._api.owners import OwnersMixin
@@ -272,23 +272,42 @@ class JobsMixin(OwnersMixin):
                 or this member offers the key as another kind of job.
         """
         with logging_mistakes(key):
-            spec = self._maker(key, tag, majority_of, voters, False).once(attempts, timeout)
+            maker = self._maker(key, tag, majority_of, voters, sticky=False)
+            spec = maker.once(attempts, timeout)
             bound = self._bind(function, args)
-            bound.check_arguments()
+            bound.check_arguments()  # a call that lacks an argument would be retried for ever
         await self._driver.jobs.serve(spec, bound)
 
-    def _maker(self, key: str, *options: Any, is_added: bool = False) -> SpecMaker:
-        tag, _, voters, _ = options
-        for each in (tag, voters):
-            self._owners(key, 1, each)  # raises for a bad key or tag
-        return SpecMaker(self._driver.config.wire, key, *options, is_added=is_added)
+    def _maker(
+        self,
+        key: str,
+        tag: Tag,
+        majority_of: int | None,
+        voters: Tag,
+        sticky: bool,
+        *,
+        is_added: bool = False,
+    ) -> SpecMaker:
+        """Validate the arguments that all kinds of job have, and return a maker of the spec."""
+        self._check_key_and_tag(key, tag)
+        self._check_key_and_tag(key, voters)
+        wire = self._driver.config.wire
+        return SpecMaker(wire, key, tag, majority_of, voters, sticky=sticky, is_added=is_added)
+
+    def _check_key_and_tag(self, key: str, tag: Tag) -> None:
+        """Raise the error that :meth:`owners` raises for an invalid key or tag."""
+        self._owners(key, 1, tag)
 
     def _bind(self, function: Callable[..., object], args: tuple[object, ...]) -> JobFunction:
-        if isinstance(function, JobFunction):  # from a proxy, with its own event loop
+        """Combine a job's function with its arguments."""
+        if isinstance(function, JobFunction):  # a proxy has bound it to the program's event loop
             return function
         return JobFunction(function, args, self._driver.jobs.threads, await_outcome)
 
-    def _add(self, spec: JobSpec, function: Callable[..., object], args: Any) -> JobHandle:
+    def _add(
+        self, spec: JobSpec, function: Callable[..., object], args: tuple[object, ...]
+    ) -> JobHandle:
+        """Hand a job to the member. Wrong arguments fail now, not in a task that nobody awaits."""
         bound = self._bind(function, args)
         bound.check_arguments()
         return self._driver.added_jobs.add(spec, bound)
@@ -320,7 +339,7 @@ class JobsMixin(OwnersMixin):
                 ``job_patience``.
             LocalProtocolError: No member offers a periodic job with this key.
         """
-        self._owners(key, 1, tag)
+        self._check_key_and_tag(key, tag)
         driver = self._driver
         name = await driver.job_commands.find(key, tag)
         await driver.job_commands.trigger(name)
@@ -338,6 +357,7 @@ class JobsMixin(OwnersMixin):
         Raises:
             LocalProtocolError: There is no such job, or a member still offers it.
         """
-        self._owners(key, 1, tag)
+        self._check_key_and_tag(key, tag)
         commands = self._driver.job_commands
-        await commands.forget(await commands.find(key, tag))
+        name = await commands.find(key, tag)
+        await commands.forget(name)

@@ -65,7 +65,7 @@ class ClusterKeys:
         Raises:
             LocalProtocolError: This member's transport has no keyring, or this member has left.
         """
-        self._store()
+        self._require_keyring()
         return await self._run(KeyCommand(KeyOperation.LIST))
 
     async def install(self, key: KeyLike) -> KeyReport:
@@ -80,7 +80,7 @@ class ClusterKeys:
             LocalProtocolError: The key is invalid, this member's transport has no keyring, or this
                 member has left.
         """
-        self._store()
+        self._require_keyring()
         return await self._run(KeyCommand(KeyOperation.INSTALL, _secret_of(key)))
 
     async def use(self, key: KeyLike) -> KeyReport:
@@ -122,40 +122,44 @@ class ClusterKeys:
         assert isinstance(report, KeyReport)
         return report
 
-    def _store(self) -> KeyStore:
-        store = self._driver.transport.keyring
-        if store is None:
+    def _require_keyring(self) -> KeyStore:
+        """Return the transport's keyring, or raise LocalProtocolError if it has none."""
+        keyring = self._driver.transport.keyring
+        if keyring is None:
             raise LocalProtocolError(
                 "this member's transport has no keyring: wrap it in an EncryptedTransport"
             )
-        return store
+        return keyring
 
     def _id_of(self, key: KeyLike) -> bytes:
-        store = self._store()
+        """Return the id of a key, given the key or its id. An id is shorter than any key."""
+        keyring = self._require_keyring()
         if isinstance(key, KeyObject):
             return key.id
         if isinstance(key, bytes) and len(key) == KEY_ID_BYTES:
             return key
-        if isinstance(key, str) and len(key) == 2 * KEY_ID_BYTES:
+        if isinstance(key, str) and len(key) == 2 * KEY_ID_BYTES:  # two hex digits for each byte
             try:
                 return bytes.fromhex(key)
             except ValueError:
                 raise LocalProtocolError("expected a key or a key id") from None
         try:
-            return store.identify(_secret_of(key))
+            return keyring.identify(_secret_of(key))
         except ValueError as error:
             raise LocalProtocolError(str(error)) from None
 
 
 def _secret_of(key: object) -> bytes:
+    """Return the material of a key object, of bytes, or of base64 with or without padding."""
     if isinstance(key, KeyObject):
         return key.secret
     if isinstance(key, bytes):
         return key
     if not isinstance(key, str):
         raise TypeError(f"a key must be bytes, str or a Key, not {type(key).__name__}")
-    plain = key.strip().rstrip("=")
+    unpadded = key.strip().rstrip("=")
+    padding = "=" * (-len(unpadded) % 4)  # up to the next multiple of four characters
     try:
-        return base64.b64decode(plain + "=" * (-len(plain) % 4), validate=True)
+        return base64.b64decode(unpadded + padding, validate=True)
     except (binascii.Error, ValueError):
         raise LocalProtocolError("the key is not valid base64") from None

@@ -26,13 +26,15 @@ class EntryBlock:
 
     def __init__(self, enter: Callable[[], Callable[[], None]]) -> None:
         self._enter = enter
+        # A stack, because the same object may be entered again before its block has ended.
         self._leaves: list[Callable[[], None]] = []
 
     def __enter__(self) -> None:
         self._leaves.append(self._enter())
 
     def __exit__(self, *_: object) -> None:
-        self._leaves.pop()()
+        leave = self._leaves.pop()
+        leave()
 
 
 @exported_from("trio_gossip")
@@ -63,8 +65,10 @@ class ClusterPresence:
         return EntryBlock(partial(self._enter, room, who, value))
 
     def _enter(self, room: str, who: str, value: bytes) -> Callable[[], None]:
+        """Add an entry, and return a function that removes it."""
         self._local.check_member()
-        return partial(self._local.leave, self._local.enter(room, who, value))
+        entry = self._local.enter(room, who, value)
+        return partial(self._local.leave, entry)
 
     def enter_json(self, room: str, who: str, value: object) -> AbstractContextManager[None]:
         """Call :meth:`enter` with a JSON value, which :meth:`Present.json` decodes.

@@ -17,13 +17,14 @@ if TYPE_CHECKING:
     from trio_gossip.services._rpc.items import Inlet
 
 
-class _Reader:
+class _StreamReader:
     """The items of one stream. They are decoded in the task or thread that reads them.
 
     Args:
         inlet: Where the member puts the items.
         call: The declaration, or None for bytes.
-        pause: Passes a callback to its argument, and waits until that callback is called.
+        pause: Suspends the reading task or thread. It is given ``Inlet.wait``, registers a wake-up
+            callback with that method, and returns once the inlet has called the callback.
         cancel: Cancels the call.
     """
 
@@ -47,11 +48,13 @@ class _Reader:
         self._fail(LocalProtocolError("a stream can only be read inside its block"))
 
     def _fail(self, error: Exception) -> None:
+        """Cancel the call, and make every further read raise ``error``."""
         self._error = error  # kept, so that a further read cannot take the stream for complete
         self._batch.clear()
         self._cancel()
 
     def _begin_wait(self) -> None:
+        """Become the stream's only waiting reader. The caller releases ``_waiting``."""
         if not self._waiting.acquire(blocking=False):  # an inlet wakes only its last waiter
             raise LocalProtocolError("another task or thread is already reading this stream")
 
@@ -62,12 +65,15 @@ class _Reader:
         try:
             batch = self._inlet.take()
         except AnswerError as error:
-            raise (self._call._as_declared(error) if self._call else error) from None
+            # An exception that the declaration lists reaches the caller as itself.
+            raised = self._call._as_declared(error) if self._call else error
+            raise raised from None
         if batch is None:
             raise end
         self._batch.extend(batch)
 
     def _pop(self) -> Any:
+        """Decode and return the next item. One that cannot be decoded ends the stream."""
         item = self._batch.popleft()
         try:
             return self._call._load_response(item) if self._call else item
@@ -76,7 +82,7 @@ class _Reader:
             raise
 
 
-class AsyncItems(_Reader):
+class AsyncItems(_StreamReader):
     """The items of a stream, for a task. A cancelled read loses no item."""
 
     def __aiter__(self) -> Self:
@@ -93,7 +99,7 @@ class AsyncItems(_Reader):
         return self._pop()
 
 
-class BlockingItems(_Reader):
+class BlockingItems(_StreamReader):
     """The items of a stream, for a thread. A read that times out loses no item."""
 
     def __iter__(self) -> Self:

@@ -1,4 +1,8 @@
-"""The methods of a cluster for streaming calls. A task of the member makes each with ``ask``."""
+"""The methods of a cluster for streaming calls.
+
+A streaming call is an ordinary call whose items precede its response. A task of the member makes
+the call with ``ask`` or one of its variants, and puts the items into an inlet for the reader.
+"""
 
 # pyright: reportPrivateUsage=false
 
@@ -121,7 +125,18 @@ class StreamsMixin(CallsMixin):
     def _prepare_stream(
         self, method: str, target: object, name: Any, request: Any, options: Mapping[str, Any]
     ) -> tuple[BaseCall[Any, Any] | None, Callable[[], Awaitable[bytes]]]:
-        """Return a stream's declaration, and a function that makes its call, in any thread."""
+        """Validate and encode a streaming call. Any thread may do this.
+
+        Args:
+            method: The name of the public method, such as ``"stream_any"``.
+            target: That method's first argument: a member, a tag or a key.
+            name: A declaration, or the name of a handler of bytes.
+            request: The request, which a declaration encodes.
+            options: The keyword arguments for the variant of ``ask`` that matches ``method``.
+
+        Returns:
+            The declaration, or None for bytes, and a function that makes the call.
+        """
         self._check_wire("streams")
         check_options(method, options)
         call, name, payload = encode_request(name, request)
@@ -129,9 +144,13 @@ class StreamsMixin(CallsMixin):
         return call, partial(ask, target, name, payload, **options)
 
     @asynccontextmanager
-    async def _stream(self, *args: Any) -> AsyncGenerator[AsyncItems]:
-        call, ask = self._prepare_stream(*args)
+    async def _stream(
+        self, method: str, target: object, name: Any, request: Any, options: Mapping[str, Any]
+    ) -> AsyncGenerator[AsyncItems]:
+        """Run a streaming call during a block. The arguments are those of ``_prepare_stream``."""
+        call, ask = self._prepare_stream(method, target, name, request, options)
         await self._driver.check_running()
+        # The reader runs in the member's own thread, so the inlet can call functions directly.
         inlet = Inlet(operator.call, self._driver.config.message_bytes_max)
         scope = trio.CancelScope()
 
@@ -146,6 +165,7 @@ class StreamsMixin(CallsMixin):
 
 
 async def _pause(register: Callable[[Callable[[], object]], object]) -> None:
+    """Give ``register`` a callback, and wait until that callback is called."""
     woken = trio.Event()
     register(woken.set)
     await woken.wait()
