@@ -13,7 +13,7 @@ from tests.cli.certificate_files import OTHER_CA, issued, write_member
 from tests.cli.control.control_helpers import connect, send_request, wait_until
 from trio_gossip import Config, ConfigError, JoinError, MemberState, open_member, start_member
 from trio_gossip._bootstrap.options.table import OPTIONS
-from trio_gossip._control import locations
+from trio_gossip._control import discovery, locations
 from trio_gossip._control.wire import pack, tree_from
 from trio_gossip_transports import Key, Keyring
 
@@ -186,7 +186,7 @@ async def test_each_worker_on_a_host_has_its_own_control_socket(tmp_path, monkey
         for name in ("w1", "w2"):
             await stack.enter_async_context(open_member(name, HERE, control=True))
         for name in ("w1", "w2"):
-            response = await send_request(locations.find(name), "info")
+            response = await send_request(discovery.find(name), "info")
             assert tree_from(response.rows)["member"]["name"] == name
     assert not list(tmp_path.glob("s/*"))
 

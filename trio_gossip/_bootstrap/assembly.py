@@ -30,8 +30,8 @@ if TYPE_CHECKING:
 
 
 @attrs.frozen(kw_only=True)
-class Plan:
-    """What the arguments of ``open_member`` and the options of the agent both amount to.
+class MemberPlan:
+    """The settings of a member, from the arguments of ``open_member`` or the agent's options.
 
     Attributes:
         config: The member's configuration, with its name, metadata and timing.
@@ -71,7 +71,7 @@ class Assembly(NamedTuple):
 
 
 @asynccontextmanager
-async def assemble(plan: Plan, stop: StopRequest | None = None) -> AsyncGenerator[Assembly]:
+async def assemble(plan: MemberPlan, stop: StopRequest | None = None) -> AsyncGenerator[Assembly]:
     """Load the keys, bind the sockets and create the member. The block's end closes the sockets.
 
     Args:
@@ -85,7 +85,7 @@ async def assemble(plan: Plan, stop: StopRequest | None = None) -> AsyncGenerato
     """
     config = plan.config
     ports = [plan.bind.port, *plan.other_ports]
-    serve = None
+    make_control = None
     security = Security(plan.security, config.name)
 
     async def reload() -> datetime:
@@ -99,11 +99,12 @@ async def assemble(plan: Plan, stop: StopRequest | None = None) -> AsyncGenerato
                 from trio_gossip._control.locations import open_locations
 
             locations = stack.enter_context(open_locations(plan.control, config.name))
-            serve = partial(Control, locations)
+            make_control = partial(Control, locations)
+
         advertise = plan.advertise or config.advertise
-        limit = config.packet_bytes_max
+        packet_bytes = config.packet_bytes_max
         async with (
-            await listen(plan.bind.host, ports, plan.seeds, limit, advertise) as sockets,
+            await listen(plan.bind.host, ports, plan.seeds, packet_bytes, advertise) as sockets,
             security.wrap(sockets) as transport,
         ):
             bound = sockets.local_address
@@ -111,10 +112,16 @@ async def assemble(plan: Plan, stop: StopRequest | None = None) -> AsyncGenerato
                 address = parse_address(str(plan.advertise), default_port=bound.port)
                 config = attrs.evolve(config, advertise=address)
             if config.wire != "native" and not may_be_seed(sockets, ports, plan.seeds):
+                # Go programs keep dialling a port's previous owner, and would merge two clusters.
                 config = attrs.evolve(config, accept_joins=False)
+
             member = await create_cluster(config, transport)
             member._reload = reload
             if (machine := TEST_MACHINE.get()) is not None:
                 machine.adopt(member)
+
             about = {"bound": str(bound), "profile": plan.profile}
-            yield Assembly(member, serve(member, security, stop, about) if serve else None, about)
+            control = None
+            if make_control is not None:
+                control = make_control(member, security, stop, about)
+            yield Assembly(member, control, about)

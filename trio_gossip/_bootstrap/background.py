@@ -54,5 +54,6 @@ async def keep_snapshot(snapshot: Snapshot | None, member: Cluster[Any]) -> Asyn
             nursery.start_soon(snapshot.find, member)
             yield
     finally:
+        # Shielded, because the last changes must be saved after a cancellation too.
         with trio.CancelScope(deadline=trio.current_time() + LAST_WRITE_SECONDS, shield=True):
             await snapshot.write(member)

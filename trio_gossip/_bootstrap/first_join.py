@@ -49,13 +49,15 @@ async def first_join(
     Raises:
         JoinError: A seed refused this member within that time. A later refusal is logged.
     """
-    joiner, ended = member._joiner, trio.Event()  # pyright: ignore[reportPrivateUsage] - private to the package
+    joiner = member._joiner  # pyright: ignore[reportPrivateUsage] - private to the package
+    ended = trio.Event()
     is_waiting = True
-    failures: list[GossipError] = []
+    refusals: list[GossipError] = []
 
-    def refused(error: GossipError) -> None:
+    def report_refusal(error: GossipError) -> None:
+        """Keep the error for the caller while it waits, and log it afterwards."""
         if is_waiting:
-            failures.append(error)
+            refusals.append(error)
         elif not isinstance(error, ClusterStoppedError):
             logger.error("%s; continuing without these seeds", error)
 
@@ -65,20 +67,30 @@ async def first_join(
         except GossipError as error:
             reasons = error.exceptions if isinstance(error, JoinError) else (error,)
             # A seed that can never be valid has been logged, and need not stop the others.
-            valid = [each for each in reasons if not isinstance(each, LocalProtocolError)]
-            if not valid or any(map(is_final, valid)):
-                refused(error)
-            elif not (joiner.finder.finding.silence.are_all_here and all(map(_is_absence, valid))):
+            of_valid_seeds = [
+                reason for reason in reasons if not isinstance(reason, LocalProtocolError)
+            ]
+            if not of_valid_seeds or any(map(is_final, of_valid_seeds)):
+                report_refusal(error)  # no retry can help
+                return
+            # If all seeds are this host and nobody is there, this member is simply the first.
+            are_seeds_local = joiner.finder.finding.silence.are_all_here
+            is_first = are_seeds_local and all(map(_is_absence, of_valid_seeds))
+            if not is_first:
                 logger.warning("%s; retrying in the background", error)
 
     async def join_neighbours() -> None:
         with suppress(LocalProtocolError):  # the member has stopped
             result = await joiner.join_neighbours()
             error = None if result is None else result.error
-            is_leaving = isinstance(error, RemoteProtocolError) and error.reason == "leaving"
+            if error is None:
+                return
             if isinstance(error, NameTakenError):
-                refused(JoinError(str(error), [error]))
-            elif error is not None and not is_leaving and len(member.members()) == 1:
+                report_refusal(JoinError(str(error), [error]))
+                return
+            if isinstance(error, RemoteProtocolError) and error.reason == "leaving":
+                return  # a neighbour that is leaving is no fault
+            if len(member.members()) == 1:  # the failure matters only to a member that is alone
                 text = "found no other member of this cluster on this host: %s"
                 neighbours_logger.warning(text, error)
 
@@ -96,8 +108,9 @@ async def first_join(
     with trio.move_on_after(JOIN_SECONDS):
         await ended.wait()
     is_waiting = False
-    if failures:
-        raise failures[0]
+    if refusals:
+        raise refusals[0]
+    # One slow seed is not worth a warning if another has been joined.
     if not ended.is_set() and len(member.members()) == 1:
         logger.warning(
             "no %s has responded yet; the join continues in the background%s",

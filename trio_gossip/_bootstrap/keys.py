@@ -28,6 +28,7 @@ class GivenKeys:
     __hash__ = None  # type: ignore[assignment]  # equality changes with a rotation
 
     def _states(self) -> set[object]:
+        """Return what identifies the keyring, with its keys at the call and with its keys now."""
         keyring = self._keyring
         return {
             (keys, keyring.grace, str(keyring.path))

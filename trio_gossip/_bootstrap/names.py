@@ -7,7 +7,10 @@ import socket
 
 
 def default_name() -> str:
-    """Return a new name with placeholders. Containers may share a host name and a process id."""
+    """Return a new name with placeholders.
+
+    It has a random suffix, because containers may share both a host name and a process id.
+    """
     return "{host}-{pid}-" + os.urandom(3).hex()
 
 

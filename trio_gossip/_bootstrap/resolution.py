@@ -1,4 +1,4 @@
-"""The arguments that a call of ``open_member`` amounts to, with the environment if it asks for it.
+"""Resolution of ``open_member``'s arguments: parsing of text, and values from the environment.
 
 Only the call shows which arguments are explicit, so this runs before their defaults are applied.
 """
@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar
 import attrs
 
 from trio_gossip._bootstrap.options import values
-from trio_gossip._bootstrap.options.environment import (
+from trio_gossip._bootstrap.options.environment import read_options
+from trio_gossip._bootstrap.options.ignored import (
     describe_overruled_variables,
     describe_unknown_variables,
-    read_options,
 )
 from trio_gossip._bootstrap.options.option import hint, spellings
 from trio_gossip._bootstrap.options.settings import SETTINGS
@@ -38,11 +38,12 @@ logger = get_logger("trio_gossip.options")
 P = ParamSpec("P")
 T = TypeVar("T")
 
-_FOR_PROGRAMS: Final = tuple(each for each in OPTIONS if each.is_for_programs)
+_FOR_PROGRAMS: Final = tuple(option for option in OPTIONS if option.is_for_programs)
 _NOT_ARGUMENTS: Final = {"config_file": "config", "no_control": "control", "changes": None}
 """The options that a program has no argument for, each with the nearest argument."""
 
 _ARGUMENT_GUESSES: Final = {"environ": "env", "environment": "env", "from_env": "env"}
+"""Wrong names for the arguments that are not options, and so have no guesses in the table."""
 
 
 def with_resolved_arguments(opener: Callable[P, T]) -> Callable[P, T]:
@@ -80,18 +81,25 @@ def check_keywords(keywords: Iterable[str], arguments: Iterable[str]) -> None:
     The message suggests the name that was probably meant.
     """
     valid = {*SETTINGS, *arguments}
-    for each in keywords:
-        if each not in valid:
-            options = [option for option in _FOR_PROGRAMS if _argument_of(option)]
-            known = spellings(options, _argument_of) | _ARGUMENT_GUESSES
-            known = {name: name for name in valid} | known
-            advice = hint(each, {word: repr(name) for word, name in known.items()})
+    for keyword in keywords:
+        if keyword not in valid:
+            advice = _suggest_keyword(keyword, valid)
             raise TypeError(
-                f"unexpected keyword argument {each!r}: Config has no such setting{advice}"
+                f"unexpected keyword argument {keyword!r}: Config has no such setting{advice}"
             )
 
 
+def _suggest_keyword(wrong: str, valid: Iterable[str]) -> str:
+    """Return the end of an error message that suggests the keyword nearest to ``wrong``, if any."""
+    options = [option for option in _FOR_PROGRAMS if _argument_of(option)]
+    meanings = {name: name for name in valid}
+    meanings |= spellings(options, _argument_of)
+    meanings |= _ARGUMENT_GUESSES
+    return hint(wrong, {word: repr(name) for word, name in meanings.items()})
+
+
 def _argument_of(option: Option) -> str:
+    """Return the argument that comes nearest to an option, or an empty string if none does."""
     return _NOT_ARGUMENTS.get(option.key, option.key) or ""
 
 
@@ -113,10 +121,16 @@ def resolve_arguments(explicit: Mapping[str, Any]) -> dict[str, Any]:
     arguments["env"] = as_boolean("env", arguments.get("env"))
     if not arguments["env"]:
         return arguments
+
+    # Both the arguments and the choices in ``config`` override the environment. ``read_options``
+    # needs only their keys, to skip their variables.
     in_config = _chosen_in(arguments.get("config"))
-    found = read_options(dict.fromkeys([*arguments, *in_config]), _FOR_PROGRAMS)
-    found |= found.pop("changes")
-    return {key: value for key, value in found.items() if key not in in_config} | arguments
+    overridden = dict.fromkeys([*arguments, *in_config])
+    found = read_options(overridden, _FOR_PROGRAMS)
+    settings = found.pop("changes")
+    found |= settings  # a program passes each setting as a keyword of its own
+    from_environment = {key: value for key, value in found.items() if key not in in_config}
+    return from_environment | arguments
 
 
 def _parsed(option: Option, value: Any) -> Any:
@@ -126,7 +140,8 @@ def _parsed(option: Option, value: Any) -> Any:
     if not isinstance(value, str):
         return value
     if option.parse is values.seeds:
-        return [value] if value.strip() else []
+        return [value] if value.strip() else []  # a blank variable means no seeds
+    # Text such as "false" must not become the name of a socket or a file.
     if value and option.parse in (values.boolean_or_path, values.output_path):
         try:
             return option.parse(value)
@@ -136,16 +151,22 @@ def _parsed(option: Option, value: Any) -> Any:
 
 
 def _chosen_in(config: object) -> dict[str, Any]:
-    """Return what a ``config`` argument decides: the profile, and its fields without defaults."""
+    """Return the options that a ``config`` argument decides, so that no variable changes them.
+
+    These are the fields that differ from their defaults, and the profile, which it replaces.
+    """
     if not isinstance(config, Config):
         return {}
     fields = attrs.fields_dict(Config)
-    chosen = attrs.asdict(config, recurse=False).items()
-    return {"profile": None} | {key: value for key, value in chosen if value != fields[key].default}
+    settings = attrs.asdict(config, recurse=False)
+    changed = {key: value for key, value in settings.items() if value != fields[key].default}
+    return {"profile": None} | changed
 
 
 def _log_ignored_variables(arguments: Mapping[str, Any]) -> None:
-    # Resolved arguments include the values of the variables in force, which so never differ.
+    """Log each variable that is unknown, is overruled by an argument, or is only for an agent."""
+    # ``arguments`` also has the values that were taken from variables. Such a value equals its
+    # variable, so that variable is not reported as overruled.
     given = {**_chosen_in(arguments.get("config")), **arguments}
     for line in describe_unknown_variables() + describe_overruled_variables(given, _FOR_PROGRAMS):
         logger.warning("%s", line)

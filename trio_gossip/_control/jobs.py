@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import trio
 
@@ -12,7 +12,7 @@ from trio_gossip._util.logs import get_logger
 
 if TYPE_CHECKING:
     from trio_gossip._api.cluster import Cluster
-    from trio_gossip._control.wire import SendRow
+    from trio_gossip._control.wire import Row, SendRow
 
 JOB_COMMANDS_MAX: Final = 16
 """Maximum number of concurrent ``jobs run`` and ``jobs forget`` commands per member. Further
@@ -20,6 +20,13 @@ commands are refused.
 """
 
 logger = get_logger("trio_gossip.control")
+
+
+class _JobResponse(NamedTuple):
+    """The last row of a response, and the message of the error that follows it, if any."""
+
+    row: Row
+    error: str | None = None
 
 
 class JobRequests:
@@ -44,24 +51,26 @@ class JobRequests:
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(_keep_alive, send_row)
-                outcome, error = await self._act(action, key, tag)
+                response = await self._act(action, key, tag)
                 nursery.cancel_scope.cancel()
         finally:
             self._count -= 1
-        await send_row(outcome)
-        if error is not None:
-            raise RequestError(error)
+        await send_row(response.row)
+        if response.error is not None:
+            raise RequestError(response.error)
 
-    async def _act(
-        self, action: str, key: str, tag: str | None
-    ) -> tuple[tuple[object, ...], str | None]:
+    async def _act(self, action: str, key: str, tag: str | None) -> _JobResponse:
+        """Run or forget a job. The row is empty unless a run has succeeded or failed."""
         try:
             if action == "run":
-                return (True, (await self._cluster.trigger_job(key, tag=tag)).last_duration), None
+                status = await self._cluster.trigger_job(key, tag=tag)
+                return _JobResponse((True, status.last_duration))
             await self._cluster.forget_job(key, tag=tag)
+        except JobFailedError as error:
+            return _JobResponse((False, None), str(error))
         except GossipError as error:
-            return (False, None) if isinstance(error, JobFailedError) else (), str(error)
-        return (), None
+            return _JobResponse((), str(error))
+        return _JobResponse(())
 
 
 async def _keep_alive(send_row: SendRow) -> None:

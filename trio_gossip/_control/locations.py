@@ -1,8 +1,8 @@
-"""The default locations of control sockets, and their discovery by commands.
+"""The default locations of control sockets, and the sockets that a member keeps open there.
 
 A member listens in each of several per-user directories, and periodically checks that its socket
-files still exist. A command uses the first directory that has a matching socket. Abstract sockets
-are not used, because any container on the host's network could connect to them as the same user.
+files still exist. Commands search these directories with ``discovery.py``. Abstract sockets are not
+used, because any container on the host's network could connect to them as the same user.
 """
 
 from __future__ import annotations
@@ -13,10 +13,9 @@ import re
 import stat
 import sys
 import time
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator
 from contextlib import contextmanager, suppress
 from functools import partial
-from itertools import chain
 from pathlib import Path
 from typing import Final
 
@@ -48,12 +47,6 @@ STARTING_SECONDS: Final = 60.0
 be about to listen.
 """
 
-SHOWN_MAX: Final = 8
-"""Maximum number of members named in an error that asks the user to choose one."""
-
-CUT: Final = "..."
-"""Marker for the omitted part of an abbreviated name. Commands accept such names."""
-
 _UNSAFE: Final = re.compile(r"[^A-Za-z0-9._-]")
 
 logger = get_logger("trio_gossip.control")
@@ -68,15 +61,35 @@ def folders() -> list[Path]:
     if sys.platform == "win32":
         local = os.environ.get("LOCALAPPDATA") or os.path.expanduser(r"~\AppData\Local")  # noqa: PTH111 - pathlib can raise
         return [Path(local, "trio-gossip")]
-    of_user = f"trio-gossip-{os.geteuid()}"
-    always = [Path(each, of_user) for each in SHARED]
-    always.append(Path(SESSIONS, str(os.geteuid()), "trio-gossip"))
-    named = {"XDG_RUNTIME_DIR": "trio-gossip", "TMPDIR": of_user}
-    own = [Path(os.environ[name], each) for name, each in named.items() if os.environ.get(name)]
-    return [*(each for each in own if each not in always), *always]
+
+    per_user = f"trio-gossip-{os.geteuid()}"
+    fixed = [Path(parent, per_user) for parent in SHARED]
+    fixed.append(Path(SESSIONS, str(os.geteuid()), "trio-gossip"))
+
+    from_variables: list[Path] = []
+    for variable, name in (("XDG_RUNTIME_DIR", "trio-gossip"), ("TMPDIR", per_user)):
+        parent = os.environ.get(variable)
+        if parent and Path(parent, name) not in fixed:
+            from_variables.append(Path(parent, name))
+    return from_variables + fixed
 
 
-# -- the server side --------------------------------------------------------------------
+def file_stem(name: str) -> str:
+    """Return the file name of a member's socket, without a number and the extension."""
+    return _UNSAFE.sub("_", name)[:NAME_CHARACTERS]
+
+
+def check_private(folder: Path) -> None:
+    """Raise PermissionError for a directory that another user owns or can write to."""
+    if sys.platform == "win32":  # a command checks the owner of each file instead
+        return
+    status = folder.lstat()
+    # Only root can create the unit's directory, so its owner is a user that root has chosen.
+    is_trusted = status.st_uid == os.geteuid() or folder == Path(SERVICE)
+    if not (stat.S_ISDIR(status.st_mode) and is_trusted):
+        raise PermissionError(errno.EPERM, "not a directory owned by this user")
+    if status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
+        raise PermissionError(errno.EPERM, "writable by other users")
 
 
 class Location:
@@ -116,6 +129,7 @@ class Location:
         self._close_listener()
 
     def _close_listener(self) -> None:
+        # Take the listener before closing it, because another thread may be closing it too.
         listener, self.listener = self.listener, None
         if listener is not None:
             listener.close()
@@ -139,6 +153,7 @@ def open_locations(path: str | None, name: str) -> Generator[list[Location]]:
     try:
         for location in locations:
             location.ensure_listening()
+        # Only an explicit path must work. The server keeps trying the default locations.
         if path is not None and locations[0].listener is None:
             raise BadInputError(locations[0].error)
         yield locations
@@ -152,150 +167,41 @@ def _listen_in(folder: Path, name: str) -> Listener:
     try:
         _make_private(folder)
         _remove_stale_sockets(folder)
-        stem = _stem(name)
-        names = chain([stem], (f"{stem}-{number}" for number in range(2, SAME_NAME_MAX + 1)))
-        paths = [str(folder / f"{each}.sock") for each in names]
-        return listen(next((path for path in paths if not listens(path)), paths[0]))
+        return listen(_choose_path(folder, name))
     except OSError as error:  # includes a path over the 108-byte limit
         raise BadInputError(f"{folder}: {describe_os_error(error)}") from error
 
 
+def _choose_path(folder: Path, name: str) -> str:
+    """Return the first of ``NAME.sock``, ``NAME-2.sock`` and so on at which nobody listens."""
+    stem = file_stem(name)
+    numbered = [f"{stem}-{number}.sock" for number in range(2, SAME_NAME_MAX + 1)]
+    paths = [str(folder / file_name) for file_name in (f"{stem}.sock", *numbered)]
+    for path in paths:
+        if not listens(path):
+            return path
+    return paths[0]  # all are taken, which ``listen`` reports
+
+
 def _make_private(folder: Path) -> None:
+    """Create a directory for this user only, or check that the existing one is private."""
     if sys.platform == "win32":
         # Not with mode 0700: from an elevated process, that would lock out the user's other ones.
         folder.mkdir(exist_ok=True)
         return
-    above = folder.parent.stat()
-    if above.st_uid != os.geteuid() and not above.st_mode & stat.S_IWOTH:
+    parent = folder.parent.stat()
+    is_parent_shared = bool(parent.st_mode & stat.S_IWOTH)  # such as /tmp
+    if parent.st_uid != os.geteuid() and not is_parent_shared:
         # A directory created there by root would lock out the user who owns the parent.
         raise PermissionError(errno.EPERM, "the parent directory belongs to another user")
     folder.mkdir(mode=0o700, exist_ok=True)
-    _check_private(folder)
-
-
-def _stem(name: str) -> str:
-    return _UNSAFE.sub("_", name)[:NAME_CHARACTERS]
+    check_private(folder)
 
 
 def _remove_stale_sockets(folder: Path) -> None:
     """Remove the sockets of killed members, which would pile up if each had a different name."""
     for path in folder.glob("*.sock"):
         with suppress(FileNotFoundError):  # another member removed it first
-            if path.stat().st_mtime < time.time() - STARTING_SECONDS and not listens(path):
+            is_old = path.stat().st_mtime < time.time() - STARTING_SECONDS
+            if is_old and not listens(path):
                 path.unlink()
-
-
-# -- the client side --------------------------------------------------------------------
-
-
-def matches_name(given: str, name: str) -> bool:
-    """Return whether ``given`` is ``name`` or an abbreviation of it."""
-    head, cut, tail = given.partition(CUT)
-    return given == name or (bool(cut) and name.startswith(head) and name.endswith(tail))
-
-
-def is_socket_of(path: str, name: str) -> bool:
-    """Return whether a member called ``name`` would listen at a default location ``path``."""
-    return re.fullmatch(rf"{re.escape(_stem(name))}(-\d+)?", Path(path).stem) is not None
-
-
-def find(
-    given: str | None = None,
-    name_at: Callable[[str], str | None] = lambda _: None,
-    choose: Callable[[list[str]], str | None] = lambda _: None,
-) -> str:
-    """Return the socket path of the selected member.
-
-    Args:
-        given: A path or a member name; None selects this user's only local member.
-        name_at: Asks a socket for its member's full name, since the file name may be truncated.
-        choose: Picks one of several sockets if ``given`` is None, or returns None if it cannot.
-
-    Raises:
-        BadInputError: No member matches, or more than one does.
-    """
-    if given is not None and (given[:1] in ("", "/") or "\0" in given or _is_socket(given)):
-        return given
-    beginning = _stem((given or "").partition(CUT)[0])
-    errors: list[str] = []
-    others: list[str] = []
-    for sockets in _listening(errors):
-        if given is None and (chosen := sockets[0] if len(sockets) == 1 else choose(sockets)):
-            return chosen
-        alike = [each for each in sockets if Path(each).stem.startswith(beginning)]
-        names = {each: name_at(each) or Path(each).stem for each in alike[:SAME_NAME_MAX]}
-        found = [each for each, name in names.items() if matches_name(given or CUT, name)]
-        if given is not None and len(found) == 1:
-            return found[0]
-        if found:
-            shown = [names[each] for each in found[:SHOWN_MAX]]
-            example = shown[0] if len(set(shown)) == len(shown) else found[0]
-            raise BadInputError(
-                f"{len(found)} members are running on this host ({', '.join(shown)});"
-                f" choose one with --control {example}"
-            )
-        others = others or sockets
-    if given is not None and ("/" in given or os.sep in given or given.endswith(".sock")):
-        return given  # connecting will report what is wrong with the path
-    if others:
-        shown = [name_at(each) or Path(each).stem for each in others[:SHOWN_MAX]]
-        raise BadInputError(
-            f"--control {given}: no such member on this host; found {', '.join(shown)}"
-        )
-    raise BadInputError(
-        f"no control socket found for {_user()}; a program has one only with control=True. If a"
-        f" member has one, run as its user{'' if sys.platform == 'win32' else ' (sudo -u NAME)'},"
-        f" or pass --control {_other_users_socket()}{''.join(errors)}"
-    )
-
-
-def _is_socket(path: str) -> bool:
-    with suppress(OSError):  # a member name may be too long for a file name
-        return listens(path) if sys.platform == "win32" else Path(path).is_socket()
-    return False
-
-
-def _listening(errors: list[str]) -> Iterator[list[str]]:
-    """Yield the live sockets of each directory, and add unusable directories to ``errors``."""
-    for folder in folders() if sys.platform == "win32" else [*folders(), Path(SERVICE)]:
-        try:
-            _check_private(folder)
-            if folder.is_dir() and not os.access(folder, os.R_OK):  # glob would hide this
-                raise PermissionError(errno.EACCES, "permission denied")
-            sockets = sorted(folder.glob("*.sock"), key=lambda path: path.stem)
-            if found := [str(each) for each in sockets if listens(each)]:
-                yield found
-        except FileNotFoundError:
-            continue
-        except OSError as error:
-            errors.append(f"; skipped {folder}: {describe_os_error(error)}")
-
-
-def _check_private(folder: Path) -> None:
-    """Reject a directory that another user owns or can write to."""
-    if sys.platform == "win32":  # a command checks the owner of each file instead
-        return
-    status = folder.lstat()
-    # Only root can create the unit's directory, so its owner is a user that root has chosen.
-    is_trusted = status.st_uid == os.geteuid() or folder == Path(SERVICE)
-    if not (stat.S_ISDIR(status.st_mode) and is_trusted):
-        raise PermissionError(errno.EPERM, "not a directory owned by this user")
-    if status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
-        raise PermissionError(errno.EPERM, "writable by other users")
-
-
-def _user() -> str:
-    if sys.platform == "win32":
-        return os.environ.get("USERNAME", "this user")
-    import pwd  # Windows lacks it
-
-    try:
-        return pwd.getpwuid(os.geteuid()).pw_name
-    except KeyError:  # no passwd entry, as is common in containers
-        return f"user {os.geteuid()}"
-
-
-def _other_users_socket() -> str:
-    """Return the socket of another user's member if it is visible (to root), or ``"PATH"``."""
-    sockets = (path for each in folders() for path in each.parent.glob("trio-gossip-*/*.sock"))
-    return next((str(path) for path in sockets if listens(path)), "PATH")

@@ -1,12 +1,13 @@
-"""RPC calls made on behalf of the ``ask`` command, and chunking of long responses."""
+"""RPC calls made on behalf of the ``ask`` command."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
 import trio
 
+from trio_gossip._control.wire import send_chunked
 from trio_gossip._model.errors import GossipError, QuestionRefusedError
 
 if TYPE_CHECKING:
@@ -14,7 +15,25 @@ if TYPE_CHECKING:
     from trio_gossip._control.wire import SendRow
     from trio_gossip._runtime.rpc.replies import Replies
 
-_CHUNK_BYTES: Final = 65_536
+_Failures: TypeAlias = dict[str, GossipError | None]
+"""The error of each member that has not responded, or None if the time ran out."""
+
+
+class _AskRequest(NamedTuple):
+    """The arguments of an ``ask`` request, in the order in which the client sends them.
+
+    Attributes:
+        is_tag: Whether ``target`` is a tag, all of whose members are called.
+        target: The tag, or the name of a member.
+        handler: The name of the handler.
+        seconds: The timeout.
+    """
+
+    is_tag: bool
+    target: str
+    handler: str
+    payload: bytes
+    seconds: int
 
 
 async def ask_members(cluster: Cluster, arguments: Sequence[Any], send_row: SendRow) -> None:
@@ -22,66 +41,74 @@ async def ask_members(cluster: Cluster, arguments: Sequence[Any], send_row: Send
 
     Args:
         cluster: The calling member.
-        arguments: A flag that the target is a tag; the tag or member name; the RPC name; the
-            payload; and the timeout in seconds.
+        arguments: The fields of an ``_AskRequest``.
         send_row: Sends a row to the client.
     """
-    question: str
-    payload: bytes
-    to_all, target, question, payload, seconds = arguments
-    until = trio.current_time() + seconds
-    missing: dict[str, GossipError | None] = {target: None}
-    if to_all:
-        try:
-            async with cluster.ask_all(target, question, payload) as replies:
-                missing = dict.fromkeys(replies.missing)
-                while reply := await _next(replies, until):
-                    del missing[reply[0]]
-                    await send_chunked(send_row, reply[1], reply[0])
-                missing = {name: replies.missing.get(name) for name in missing}
-        except GossipError as error:  # no request was sent
-            missing = {target: error}
+    request = _AskRequest(*arguments)
+    deadline = trio.current_time() + request.seconds
+    if request.is_tag:
+        failures = await _ask_all(cluster, request, deadline, send_row)
     else:
-        answer = None
-        try:
-            with trio.CancelScope(deadline=until):
-                answer = await cluster.ask(target, question, payload)
-        except GossipError as error:
-            missing[target] = error
-            if isinstance(error, QuestionRefusedError) and error.reason == "unsupported":
-                missing = await _stream(cluster, arguments, send_row)  # the handler may yield
-        if answer is not None:
-            missing.clear()
-            await send_chunked(send_row, answer, target)
-    for name, why in missing.items():
-        await send_row((name, str(why or f"{name}: no response within {seconds} s")))
+        failures = await _ask_one(cluster, request, deadline, send_row)
+    for name, error in failures.items():
+        if error is None:
+            await send_row((name, f"{name}: no response within {request.seconds} s"))
+        else:
+            await send_row((name, str(error)))
 
 
-async def _stream(
-    cluster: Cluster, arguments: Sequence[Any], send_row: SendRow
-) -> dict[str, GossipError | None]:
-    """Send each item of a stream as a response. Return the member with its error, if it has one."""
-    question: str
-    payload: bytes
-    _, target, question, payload, seconds = arguments
+async def _ask_all(
+    cluster: Cluster, request: _AskRequest, deadline: float, send_row: SendRow
+) -> _Failures:
+    """Call all members with the tag, and send each response as it arrives."""
     try:
-        async with cluster.stream(target, question, payload, timeout=seconds) as items:
-            async for item in items:
-                await send_chunked(send_row, item, target)
+        async with cluster.ask_all(request.target, request.handler, request.payload) as replies:
+            # A copy, because a response may arrive and still not be read in time.
+            unsent = dict(replies.missing)
+            while reply := await _next_reply(replies, deadline):
+                name, response = reply
+                del unsent[name]
+                await send_chunked(send_row, response, name)
+            failures = {name: replies.missing.get(name) for name in unsent}
+    except GossipError as error:  # no request was sent
+        return {request.target: error}
+    return failures
+
+
+async def _ask_one(
+    cluster: Cluster, request: _AskRequest, deadline: float, send_row: SendRow
+) -> _Failures:
+    """Call one member, and send its response."""
+    response = None
+    try:
+        with trio.CancelScope(deadline=deadline):
+            response = await cluster.ask(request.target, request.handler, request.payload)
     except GossipError as error:
-        return {target: error}
+        if isinstance(error, QuestionRefusedError) and error.reason == "unsupported":
+            # A handler that yields refuses a plain call in this way.
+            return await _stream_from_one(cluster, request, send_row)
+        return {request.target: error}
+    if response is None:
+        return {request.target: None}
+    await send_chunked(send_row, response, request.target)
     return {}
 
 
-async def _next(replies: Replies, until: float) -> tuple[str, bytes] | None:
-    """Return the next response, or None if there is none before the deadline ``until``."""
-    with trio.CancelScope(deadline=until):
+async def _stream_from_one(cluster: Cluster, request: _AskRequest, send_row: SendRow) -> _Failures:
+    """Call a handler that yields, and send each of its items as a response."""
+    try:
+        async with cluster.stream(
+            request.target, request.handler, request.payload, timeout=request.seconds
+        ) as items:
+            async for item in items:
+                await send_chunked(send_row, item, request.target)
+    except GossipError as error:
+        return {request.target: error}
+    return {}
+
+
+async def _next_reply(replies: Replies, deadline: float) -> tuple[str, bytes] | None:
+    """Return the next member and its response, or None if there is none before the deadline."""
+    with trio.CancelScope(deadline=deadline):
         return await anext(replies, None)
     return None
-
-
-async def send_chunked(send_row: SendRow, data: bytes, *prefix: str) -> None:
-    """Send bytes of any length, as rows of ``prefix``, a chunk, and a flag for the last chunk."""
-    for start in range(0, len(data) or 1, _CHUNK_BYTES):
-        end = start + _CHUNK_BYTES
-        await send_row((*prefix, data[start:end], end >= len(data)))

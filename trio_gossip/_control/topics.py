@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from trio_gossip._control.rpc import send_chunked
 from trio_gossip._control.server import KEEPALIVE_SECONDS, RequestError
+from trio_gossip._control.wire import send_chunked
 from trio_gossip._model.errors import GossipError
 from trio_gossip._runtime.topics.messages import Gap
 from trio_gossip._util.text import in_one_line
@@ -50,8 +50,11 @@ class Subscribers:
         self._count += 1
         try:
             with messages:
-                item = None
+                await send_row(())
                 while True:
+                    item = None
+                    with trio.move_on_after(KEEPALIVE_SECONDS):
+                        item = await anext(messages)
                     if item is None:
                         await send_row(())
                     elif isinstance(item, Gap):
@@ -60,9 +63,6 @@ class Subscribers:
                         await send_chunked(
                             send_row, item.payload, "message", item.topic, item.sender
                         )
-                    item = None
-                    with trio.move_on_after(KEEPALIVE_SECONDS):
-                        item = await anext(messages)
         except StopAsyncIteration:
             return
         finally:

@@ -7,7 +7,8 @@ import trio
 
 from tests.cli.processes import agent, refusal
 from trio_gossip import Config, JoinError, MemberState, open_cluster
-from trio_gossip._bootstrap.snapshot import HEAD, Snapshot, _format_name
+from trio_gossip._bootstrap.snapshot import Snapshot
+from trio_gossip._bootstrap.snapshot_format import HEAD, _format_name
 
 pytestmark = pytest.mark.usefixtures("in_this_thread")
 

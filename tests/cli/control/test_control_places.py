@@ -14,8 +14,9 @@ import trio
 
 from tests.cli.control.control_helpers import serving
 from trio_gossip._control import locations as module
+from trio_gossip._control.discovery import find
 from trio_gossip._control.listening import listen, listens
-from trio_gossip._control.locations import find, open_locations
+from trio_gossip._control.locations import open_locations
 from trio_gossip._util.text import BadInputError
 
 pytestmark = pytest.mark.sockets

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from trio_gossip._control import listening as module
-from trio_gossip._control import wire
+from trio_gossip._control import sockets
 from trio_gossip._control.listening import listen
-from trio_gossip._control.wire import peer_uid
+from trio_gossip._control.sockets import peer_uid
 from trio_gossip._util.text import BadInputError
 
 pytestmark = pytest.mark.sockets
@@ -175,6 +175,6 @@ def test_peer_uid_returns_the_peers_user_or_none_if_unavailable(monkeypatch):
     with left, right:
         assert peer_uid(left) == os.geteuid()
         with monkeypatch.context() as system:
-            system.delattr(wire.socket, "SO_PEERCRED")
+            system.delattr(sockets.socket, "SO_PEERCRED")
             assert peer_uid(left) is None
     assert peer_uid(left) is None  # closed

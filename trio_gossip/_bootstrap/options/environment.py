@@ -4,28 +4,30 @@ from __future__ import annotations
 
 import os
 import re
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final
 
-from trio_gossip._bootstrap.options.option import PREFIX, hint, spellings
-from trio_gossip._bootstrap.options.settings import SETTINGS
+from trio_gossip._bootstrap.options.option import PREFIX
 from trio_gossip._bootstrap.options.table import BY_NAME, OPTIONS
-from trio_gossip._model.addresses import Address, split_seeds
 from trio_gossip._model.errors import ConfigError
 from trio_gossip._process.fork import loading
-from trio_gossip._util.text import in_one_line, visible
+from trio_gossip._util.text import in_one_line
 from trio_gossip._util.variables import checked_variable, unquoted
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Mapping, Sequence
 
     from trio_gossip._bootstrap.options.option import Option
 
 OTHER_VARIABLES: Final = (f"{PREFIX}HTTP_TOKEN", f"{PREFIX}ASKER", f"{PREFIX}QUESTION")
 """The variables that are not options: the web server's token, and those that the agent sets."""
 
-_CONFIG: Final = BY_NAME["config"]
-_KNOWN: Final = {*OTHER_VARIABLES, *(each.variable for each in OPTIONS)}
+CONFIG_OPTION: Final = BY_NAME["config"]
+"""The option that names the configuration file."""
+
+_KNOWN: Final = {*OTHER_VARIABLES, *(option.variable for option in OPTIONS)}
 _OURS: Final = re.compile(r"\W*trio[_-]?gossip[_-](.*)", re.IGNORECASE | re.DOTALL)
+"""A name with our prefix in any spelling. The group is the rest of the name."""
+
 _KEY: Final = re.compile(r"(?<![\w+/])(?:[\w+/]{43}|[\w+/]{32}|[\w+/]{22})(?![\w+/])")
 """A key of 32, 24 or 16 bytes in base64, without its padding."""
 
@@ -45,19 +47,27 @@ def read_options(given: Mapping[str, Any], options: Sequence[Option] = OPTIONS) 
         ConfigError: A variable or the file is invalid. The message has a line for each error.
     """
     overridden = given.keys() - {"changes"}
-    variables = _read_variables([each for each in options if each.key not in overridden])
-    source = "--config" if "config_file" in given else _CONFIG.variable
-    in_file = _read_file({**variables, **given}.get("config_file"), options, source)
-    sources = (in_file, variables, given)
-    found = {key: value for each in sources for key, value in each.items()}
-    found["changes"] = BY_NAME["set"].merge(each.get("changes", {}) for each in sources)
+    in_variables = _read_variables([option for option in options if option.key not in overridden])
+    if "config_file" in given:
+        in_file = read_config_file(given["config_file"], options, "--config")
+    else:
+        in_file = read_config_file(in_variables.get("config_file"), options, CONFIG_OPTION.variable)
+
+    sources = (in_file, in_variables, given)  # each overrides those before it
+    found = {key: value for source in sources for key, value in source.items()}
+    found["changes"] = BY_NAME["set"].merge(source.get("changes", {}) for source in sources)
     found.pop("config_file", None)
-    if found.pop("no_control", False) and ("no_control" in given or "control" not in given):
+
+    # ``no_control`` overrides ``control``, unless only ``control`` is in the strongest source.
+    is_control_off = found.pop("no_control", False)
+    is_control_given = "control" in given and "no_control" not in given
+    if is_control_off and not is_control_given:
         found["control"] = False
     return found
 
 
-def _read_file(path: str | None, options: Sequence[Option], source: str) -> dict[str, Any]:
+def read_config_file(path: str | None, options: Sequence[Option], source: str) -> dict[str, Any]:
+    """Return the values in the file at ``path``, if any. Errors say that ``source`` named it."""
     if path is None:
         return {}
     with loading:
@@ -67,15 +77,18 @@ def _read_file(path: str | None, options: Sequence[Option], source: str) -> dict
 
 
 def _read_variables(options: Sequence[Option]) -> dict[str, Any]:
+    """Return the values of the options whose variables are set, by ``key``."""
     found: dict[str, Any] = {}
     for option in options:
-        if (value := read_variable(option)) is not None:
-            if option.key in found:
-                both = " or ".join(each.variable for each in options if each.key == option.key)
+        value = read_variable(option)
+        if value is not None:
+            if option.key in found:  # TRIO_GOSSIP_KEYRING and TRIO_GOSSIP_KEY have the same key
+                both = " or ".join(other.variable for other in options if other.key == option.key)
                 raise ConfigError(f"set either {both}, not both")
             found[option.key] = value
         elif option.is_secret and option.variable in os.environ and option.key not in found:
-            # A secret that a deployment fails to fill in must not turn encryption off.
+            # A secret that a deployment fails to fill in must not turn encryption off. That
+            # cannot happen if the variable of the key file has already given the keys.
             raise ConfigError(f"{option.variable} is empty; give it a key, or unset it")
     return found
 
@@ -88,100 +101,25 @@ def read_variable(option: Option) -> Any:
     """
     try:
         text = checked_variable(option.variable, option.placeholder, has_hashes=option.has_hashes)
-        values = [option.parse(each) for each in option.split(text) if unquoted(text)]
+        parts = option.split(text)
+        is_empty = not unquoted(text)
+        values = [] if is_empty else [option.parse(part) for part in parts]
     except ValueError as error:
         raise ConfigError(in_one_line(f"{option.variable}: {error}")) from None
     return option.merge(values) if values else None
 
 
-def describe_overruled_variables(
-    given: Mapping[str, Any], options: Sequence[Option] = OPTIONS
-) -> list[str]:
-    """Return a line for each variable whose value differs from the one in ``given``.
-
-    The entries of the file that a variable names count too. No line has a value, because any
-    variable may hold a misplaced secret.
-
-    Args:
-        given: The values of the arguments by ``key``, with the settings among them.
-        options: The options whose variables count.
-    """
-    if given.get("no_control"):
-        given = {**given, "control": False}
-    wishes = [
-        (f"{key} in {option.variable}" if option.key == "changes" else option.variable, key, value)
-        for option in options
-        for key, value in _wishes(option).items()
-    ]
-    if "config_file" not in given:
-        in_variables = {key for _, key, _ in wishes}
-        wishes += [
-            (f"{key} in the file of {_CONFIG.variable}", key, value)
-            for key, value in _wishes_of_file(options).items()
-            if key not in in_variables
-        ]
-    return [
-        f"{what} is ignored, because an argument gives a different value"
-        for what, key, value in wishes
-        if key in given and _comparable(key, value) != _comparable(key, given[key])
-    ]
-
-
-def _wishes_of_file(options: Sequence[Option]) -> dict[str, Any]:
-    """Return the values that the file of ``TRIO_GOSSIP_CONFIG`` would give, by ``key``."""
-    found = _read_file(read_variable(_CONFIG), options, _CONFIG.variable)
-    if found.pop("no_control", False):
-        found["control"] = False
-    found |= found.pop("changes", {})
-    return found
-
-
-def _wishes(option: Option) -> dict[str, Any]:
-    """Return the values that an option's variable would give, by ``key``."""
-    try:
-        value = read_variable(option)
-    except ConfigError as error:
-        return {option.key: error}  # which differs from every argument
-    if option.key == "no_control" and value:
-        return {"control": False}
-    if value is None:
-        return {}
-    return dict(value) if option.key == "changes" else {option.key: value}
-
-
-def _comparable(key: str, value: Any) -> object:
-    """Return a value in a form that does not depend on the type in which a program gave it."""
-    if isinstance(value, bytes | os.PathLike):
-        return os.fsdecode(value)  # pyright: ignore[reportUnknownArgumentType] - any path
-    if key == "keyring" and hasattr(value, "snapshot"):
-        return value.list()
-    if isinstance(value, Address):
-        return str(value)
-    if isinstance(value, list | tuple | set | frozenset):
-        items = [str(each) for each in cast("Iterable[object]", value)]
-        return set(split_seeds(" ".join(items))) if key == "join" else items
-    return value
-
-
-def describe_unknown_variables() -> list[str]:
-    """Return a line for each variable that only looks like one of ours, without its value."""
-    known = {name: f"{PREFIX}SET={name}=VALUE" for name in SETTINGS}
-    known |= {name.removeprefix(PREFIX).lower(): name for name in OTHER_VARIABLES}
-    known |= spellings(OPTIONS, lambda option: option.variable)
-    return [
-        visible(f"unknown variable {name}{hint(rest, known)}")
-        for name, rest in sorted(_unknown_variables().items())
-    ]
-
-
-def _unknown_variables() -> dict[str, str]:
-    """Return the name of each unknown variable, with the part that follows the prefix."""
-    return {
-        name: ours[1]
-        for name, value in os.environ.items()
-        if name not in _KNOWN and (ours := _OURS.match(name))
-        if not _SERVICE_LINK.match(f"{ours[1]}={value}")
-    }
+def unknown_variables() -> dict[str, str]:
+    """Return each variable name that only looks like ours, with the part after the prefix."""
+    unknown: dict[str, str] = {}
+    for name, value in os.environ.items():
+        match = _OURS.match(name)
+        if match is None or name in _KNOWN:
+            continue
+        rest = match[1]
+        if not _SERVICE_LINK.match(f"{rest}={value}"):
+            unknown[name] = rest
+    return unknown
 
 
 def environment_without_keys() -> dict[str, str]:
@@ -189,10 +127,11 @@ def environment_without_keys() -> dict[str, str]:
 
     These include a copy under another name, and an unknown variable that may be a misspelling.
     """
-    secrets = [os.environ.get(each.variable, "") for each in OPTIONS if each.is_secret]
+    secret_variables = [option.variable for option in OPTIONS if option.is_secret]
+    secrets = [os.environ.get(name, "") for name in secret_variables]
     keys = _KEY.findall(" ".join(secrets))
-    misspelt = {name for name in _unknown_variables() if _KEY.search(os.environ[name])}
-    withheld = {*misspelt, *(each.variable for each in OPTIONS if each.is_secret)}
+    misspelt = [name for name in unknown_variables() if _KEY.search(os.environ[name])]
+    withheld = {*secret_variables, *misspelt}
     return {
         name: value
         for name, value in os.environ.items()

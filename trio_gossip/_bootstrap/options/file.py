@@ -39,36 +39,53 @@ def read_file(path: str, wanted: Container[Option], source: str) -> dict[str, An
     try:
         table = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        at = re.search(r" \(at line (\d+), column \d+\)$", str(error))
-        reason = str(error)[: at.start()] if at else str(error)
-        line = at[1] if at else str(text.count("\n") + 1)
-        raise ConfigError(in_one_line(f"{path}:{line}: {reason.lower()}")) from None
+        raise ConfigError(_describe_syntax_error(error, path, text)) from None
+
     found: dict[Option, list[Any]] = {}
     errors: list[str] = []
-    for name, whole in table.items():
-        for inner, value in _entries(whole):
+    for name, whole_value in table.items():
+        for inner_name, value in _entries(whole_value):
             try:
-                if (option := _option(name)) in wanted:
+                option = _option(name)
+                if option in wanted:
                     found.setdefault(option, []).extend(_values(option, name, value))
             except ValueError as error:
-                errors.append(in_one_line(f"{path}:{_line_of(name, text, inner)}: {error}"))
+                line = _line_of(name, text, inner_name)
+                errors.append(in_one_line(f"{path}:{line}: {error}"))
     if errors:
         raise ConfigError("\n".join(errors))
     return {option.key: option.merge(values) for option, values in found.items() if values}
 
 
+def _describe_syntax_error(error: tomllib.TOMLDecodeError, path: str, text: str) -> str:
+    """Reword an error of the TOML parser as ``PATH:LINE: REASON``."""
+    reason = str(error)
+    position = re.search(r" \(at line (\d+), column \d+\)$", reason)
+    if position:
+        line = int(position[1])
+        reason = reason[: position.start()]
+    else:  # the error is at the end of the document
+        line = text.count("\n") + 1
+    return in_one_line(f"{path}:{line}: {reason.lower()}")
+
+
 def _entries(value: Any) -> list[tuple[str, Any]]:
-    """Split a table into single-entry tables, so that each error gets its own line number."""
+    """Split a table into single-entry tables, so that each error gets its own line number.
+
+    Each part comes with the name of its entry. Any other value is one part with an empty name.
+    """
     if not isinstance(value, dict) or not value:
         return [("", value)]
-    return [(name, {name: each}) for name, each in cast("dict[str, Any]", value).items()]
+    return [(name, {name: item}) for name, item in cast("dict[str, Any]", value).items()]
 
 
 def _option(name: str) -> Option:
     """Return the option that an entry names, or raise ``ValueError``."""
     option = BY_NAME.get(name.replace("_", "-"))
     if option is None:
-        known = spellings((each for each in OPTIONS if not each.is_secret), _spell)
+        allowed_in_file = [other for other in OPTIONS if not other.is_secret]
+        known = spellings(allowed_in_file, _spell)
+        # A setting that has an option of its own gets a hint at that option instead.
         if normalized(name) in SETTINGS.keys() - known.keys():
             raise ValueError(f"{name} is a setting: put it in the [set] table")
         raise ValueError(f"unknown option {name!r}{hint(name, known)}")
@@ -88,26 +105,31 @@ def _values(option: Option, name: str, value: Any) -> list[Any]:
     parts: list[Any] = [value]
     if option.is_repeatable and value.__class__ is dict:
         if option.has_literal_table:
-            return [{each: str(text) for each, text in value.items()}]
-        parts = [f"{each}={text}" for each, text in value.items()]
+            return [{key: str(item) for key, item in value.items()}]
+        parts = [f"{key}={item}" for key, item in value.items()]  # as on the command line
     elif option.is_repeatable and value.__class__ is list:
         parts = value
+
+    # The test is for the exact class, because ``isinstance`` would take a boolean for an integer.
     kinds = (bool,) if option.is_flag else (str, int)
-    if not all(each.__class__ in kinds for each in parts):
+    if not all(part.__class__ in kinds for part in parts):
         wanted = "true or false" if option.is_flag else "a string"
         shown = "" if option.key == "keyring" else f", not {value!r}"  # it may be a list of keys
         raise ValueError(f"{name} must be {wanted}{shown}")
     try:
-        return [option.parse(str(each)) for each in parts]
+        return [option.parse(str(part)) for part in parts]
     except ValueError as error:
         raise ValueError(f"{name}: {error}") from None
 
 
 def _line_of(key: str, text: str, inner: str = "") -> int:
     """Return the number of the first line that defines ``key``, or ``inner`` in its table."""
-    at = 0
-    for name in filter(None, (key, inner)):
-        line = rf"^[ \t]*\[*[ \t]*[\"']?{re.escape(name)}[\"']?[ \t]*[=.\]]"
-        found = re.compile(line, re.MULTILINE).search(text, at)
-        at = found.start() if found else at
-    return text.count("\n", 0, at) + 1
+    offset = 0
+    names = [name for name in (key, inner) if name]
+    for name in names:
+        # The name, perhaps in quotes, in one of the forms `name =`, `name.inner` and `[name]`.
+        definition = rf"^[ \t]*\[*[ \t]*[\"']?{re.escape(name)}[\"']?[ \t]*[=.\]]"
+        match = re.compile(definition, re.MULTILINE).search(text, offset)
+        if match:
+            offset = match.start()
+    return text.count("\n", 0, offset) + 1

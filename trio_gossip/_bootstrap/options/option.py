@@ -81,19 +81,23 @@ class Option:
 
     def merge(self, values: Iterable[Any]) -> Any:
         """Combine the values of a repeatable option, or return the only value of another one."""
-        first, *others = values
+        parts = list(values)
+        first = parts[0]
         if not self.is_repeatable:
             return first
         if first.__class__ is dict:
-            return {name: value for each in (first, *others) for name, value in each.items()}
-        return [item for each in (first, *others) for item in each]
+            return {name: value for part in parts for name, value in part.items()}
+        return [item for part in parts for item in part]
 
 
 def spellings(options: Iterable[Option], spell: Callable[[Option], str]) -> dict[str, str]:
     """Map each name under which people look for an option to the spelling that is accepted."""
     options = tuple(options)
-    others = {word: spell(each) for each in options for word in (each.key, *each.guesses.split())}
-    return others | {normalized(each.name): spell(each) for each in options}
+    guesses = {
+        word: spell(option) for option in options for word in (option.key, *option.guesses.split())
+    }
+    names = {normalized(option.name): spell(option) for option in options}
+    return guesses | names  # an option's own name overrides the same word as another's guess
 
 
 def hint(wrong: str, known: Mapping[str, str]) -> str:

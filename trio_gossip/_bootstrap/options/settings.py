@@ -39,10 +39,11 @@ def parse_settings(text: str, options: Sequence[Option]) -> dict[str, Any]:
         if not equals:
             raise ValueError(f"{pair!r} must be NAME=VALUE, such as floor_silent=6")
         if name not in SETTINGS:
-            known = spellings(options, _spell) | {each: repr(each) for each in SETTINGS}
+            known = spellings(options, _spell) | {setting: repr(setting) for setting in SETTINGS}
             raise ValueError(f"unknown setting {written!r}{hint(name, known)}")
-        if own := [each for each in options if each.key == name]:
-            raise ValueError(f"{name} has its own option: use {_spell(own[0])}")
+        for option in options:
+            if option.key == name:
+                raise ValueError(f"{name} has its own option: use {_spell(option)}")
         if "Callable" in SETTINGS[name]:
             raise ValueError(f"{name} is a function: only a program can set it")
         settings[name] = _value(name, SETTINGS[name], unquoted(value.strip()))
@@ -50,21 +51,25 @@ def parse_settings(text: str, options: Sequence[Option]) -> dict[str, Any]:
 
 
 def _spell(option: Option) -> str:
+    """Return how a user gives an option. A secret has only a variable."""
     return option.variable if option.is_secret else f"--{option.name} or {option.variable}"
 
 
-def _value(name: str, kind: str, text: str) -> Any:
-    if kind.endswith("| None") and text.lower() == "none":
+def _value(name: str, annotation: str, text: str) -> Any:
+    """Convert ``text`` to the type that the annotation of the setting ``name`` starts with."""
+    if annotation.endswith("| None") and text.lower() == "none":
         return None
-    if kind.startswith("tuple["):
-        return tuple(_value(name, kind.removeprefix("tuple["), each) for each in split_items(text))
-    for start, parse, wanted in (
+    if annotation.startswith("tuple["):
+        item_annotation = annotation.removeprefix("tuple[")
+        return tuple(_value(name, item_annotation, item) for item in split_items(text))
+    for type_name, parse, wanted in (
         ("bool", boolean, "true or false"),
         ("int", int, "an integer"),
         ("float", float, "a number, such as 2.5"),
     ):
-        if kind.startswith(start):
+        if annotation.startswith(type_name):
             try:
+                # ``boolean`` reads an empty text as false. Here, a missing value is an error.
                 return parse(text or "?")
             except ValueError:
                 raise ValueError(f"{name} must be {wanted}, not {text!r}") from None

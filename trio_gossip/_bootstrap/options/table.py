@@ -250,4 +250,4 @@ OPTIONS: Final[tuple[Option, ...]] = (
     ),
 )
 
-BY_NAME: Final = {each.name: each for each in OPTIONS}
+BY_NAME: Final = {option.name: option for option in OPTIONS}

@@ -11,10 +11,26 @@ from typing import Final
 from trio_gossip._util.variables import QUOTED, unquoted
 
 _NEXT_PAIR: Final = r"""[\s,;]+(?=["']?[\w./-]+\s*=)"""
+"""Separators that are followed by a name and an equals sign, and so begin another pair."""
+
 _PAIR: Final = re.compile(
-    rf"({QUOTED}|[^=]*=(?:{QUOTED}|[^=]*?=*|.*)|.+)(?:{_NEXT_PAIR}|\Z)", re.DOTALL
+    "("
+    rf"{QUOTED}"  # a whole pair in quotes,
+    r"|[^=]*=(?:"  # or a name and an equals sign, followed by
+    rf"{QUOTED}"  # a value in quotes,
+    r"|[^=]*?=*"  # a value with no equals sign but base64's padding,
+    r"|.*)"  # or else all the rest;
+    r"|.+"  # or text that is no pair, which the caller reports
+    rf")(?:{_NEXT_PAIR}|\Z)",
+    re.DOTALL,
 )
+
 _WORD: Final = re.compile(rf"(?:(?<![^\s=,;]){QUOTED}|\S)+")
+"""Text up to white space that is not in quotes.
+
+A quote opens only at the start, or after a separator or an equals sign. So the apostrophe in
+``it's`` is an ordinary character.
+"""
 
 
 def split_items(text: str) -> list[str]:
@@ -24,7 +40,8 @@ def split_items(text: str) -> list[str]:
 
 def split_lines(text: str) -> list[str]:
     """Split a list whose items may contain anything but a line break."""
-    return [unquoted(line) for line in map(str.strip, unquoted(text).split("\n")) if line]
+    lines = [line.strip() for line in unquoted(text).split("\n")]
+    return [unquoted(line) for line in lines if line]
 
 
 def split_words(text: str) -> list[str]:
@@ -32,7 +49,8 @@ def split_words(text: str) -> list[str]:
     text = unquoted(text)
     if text.startswith("[") and text.endswith("]"):
         text = text[1:-1]
-    return [word for each in _WORD.findall(text) if (word := each.rstrip(",;"))]
+    words = [word.rstrip(",;") for word in _WORD.findall(text)]
+    return [word for word in words if word]
 
 
 def split_pairs(text: str) -> list[str]:
@@ -41,4 +59,7 @@ def split_pairs(text: str) -> list[str]:
     ``a=1,2`` is therefore one pair. So is ``a="1,b=2"``, and so is ``dn=cn=x,dc=y``: a value with
     a pair inside extends to the end of the text.
     """
-    return [unquoted(each) for each in _PAIR.findall(text)] or [text]
+    pairs = _PAIR.findall(text)
+    if not pairs:
+        return [text]  # an empty text, which the caller reports
+    return [unquoted(pair) for pair in pairs]

@@ -33,7 +33,7 @@ _SWITCHES: Final = {
     **dict.fromkeys(("enable", "enabled"), True),
     **dict.fromkeys(("disable", "disabled", "none", "null", "nil", "undefined"), False),
 }
-"""Words that are no booleans, but are meant as one where they stand for a path."""
+"""Further words that mean on or off when they are given in place of a path."""
 
 
 @attrs.frozen
@@ -64,14 +64,18 @@ def boolean(text: str) -> bool:
 
 def boolean_or_path(text: str) -> bool | str:
     """Parse a boolean, or a path, in which ``~`` is expanded. A single letter is a path."""
-    meaning = meaning_of(text) if len(text) > 1 or text.isdecimal() else None
-    path = os.path.expanduser(text)  # noqa: PTH111 - pathlib raises for an unknown user
-    return _SWITCHES.get(text.lower(), path) if meaning is None else meaning
+    may_be_boolean = len(text) > 1 or text.isdecimal()
+    if may_be_boolean and (meaning := meaning_of(text)) is not None:
+        return meaning
+    if text.lower() in _SWITCHES:
+        return _SWITCHES[text.lower()]
+    return os.path.expanduser(text)  # noqa: PTH111 - pathlib raises for an unknown user
 
 
 def output_path(text: str) -> str:
     """Return the path of a file to create, unless the text was meant to turn that on or off."""
-    if boolean_or_path(text) in (True, False):
+    is_switch = isinstance(boolean_or_path(text), bool)
+    if is_switch:
         raise ValueError(f"{text!r} is a boolean, but the path of a file is needed, or no value")
     return text
 
@@ -113,8 +117,8 @@ def endpoint(text: str) -> str:
             f"{text!r} is ambiguous: its last part may be a port;"
             f" write [{host}]:{port} or [{text}]:{address.port}"
         )
-    found = _ip_address(address.host)
-    if found is not None and (found.is_multicast or found == _BROADCAST_ADDRESS):
+    ip = _ip_address(address.host)  # None for a host name
+    if ip is not None and (ip.is_multicast or ip == _BROADCAST_ADDRESS):
         raise ValueError(f"{address.host} is a multicast or broadcast address")
     return text
 
@@ -128,7 +132,8 @@ def _ip_address(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | No
 
 def reachable(text: str) -> str:
     """Check that other members could connect to an address, and return it unchanged."""
-    endpoint(text.rpartition("+")[2])  # without a prefix such as dns+
+    _, _, address = text.rpartition("+")  # drop a prefix such as dns+
+    endpoint(address)
     try:
         parse_seed(text)
     except LocalProtocolError as error:
@@ -138,7 +143,7 @@ def reachable(text: str) -> str:
 
 def seeds(text: str) -> list[str]:
     """Parse one or more seeds."""
-    return [reachable(each) for each in split_seeds(text)]
+    return [reachable(seed) for seed in split_seeds(text)]
 
 
 def split_tags(text: str) -> list[str]:
@@ -172,6 +177,7 @@ def keys(text: str) -> Keyring:
         from trio_gossip._bootstrap.keys import Keyring, lines_of  # needed for encryption only
 
     lines = map(str.strip, lines_of(text))
+    # Besides its keys, a key file has comments, removed keys, and the IDs of former primary keys.
     installed = [line for line in lines if not line.startswith(("#", "retired ", "former "))]
     try:
         return Keyring(split_items(" ".join(installed)))
@@ -206,10 +212,15 @@ def command(text: str) -> list[str]:
 def answer(text: str) -> dict[str, list[str]]:
     """Parse ``QUESTION=COMMAND``."""
     question, equals, words = text.partition("=")
-    try:
-        fields.name(question)
-    except DecodeError:
-        equals = ""
-    if not equals:
+    if not equals or not _is_handler_name(question):
         raise ValueError(f"{text!r} must be QUESTION=COMMAND, such as uptime=uptime")
     return {question: command(words)}
+
+
+def _is_handler_name(text: str) -> bool:
+    """Return whether the wire format can carry ``text`` as the name of a call."""
+    try:
+        fields.name(text)
+    except DecodeError:
+        return False
+    return True

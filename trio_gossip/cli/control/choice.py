@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from trio_gossip._control.locations import is_socket_of
+from trio_gossip._control.discovery import is_socket_of
 from trio_gossip._util.text import BadInputError
 from trio_gossip.cli.control.client import NAME_SECONDS, control_options, iter_rows, member_at
 

@@ -1,0 +1,133 @@
+"""Warnings about environment variables that have no effect: unknown ones, and overruled ones."""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
+
+from trio_gossip._bootstrap.options.environment import (
+    CONFIG_OPTION,
+    OTHER_VARIABLES,
+    read_config_file,
+    read_variable,
+    unknown_variables,
+)
+from trio_gossip._bootstrap.options.option import PREFIX, hint, spellings
+from trio_gossip._bootstrap.options.settings import SETTINGS
+from trio_gossip._bootstrap.options.table import OPTIONS
+from trio_gossip._model.addresses import Address, split_seeds
+from trio_gossip._model.errors import ConfigError
+from trio_gossip._util.text import visible
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping, Sequence
+
+    from trio_gossip._bootstrap.options.option import Option
+
+
+class _EnvironmentValue(NamedTuple):
+    """A value that the environment would give to the argument or setting ``key``.
+
+    Attributes:
+        source: Where the value is written, in the words of the warning.
+    """
+
+    source: str
+    key: str
+    value: object
+
+
+def describe_overruled_variables(
+    given: Mapping[str, Any], options: Sequence[Option] = OPTIONS
+) -> list[str]:
+    """Return a line for each variable whose value differs from the one in ``given``.
+
+    The entries of the file that a variable names count too. No line has a value, because any
+    variable may hold a misplaced secret.
+
+    Args:
+        given: The values of the arguments by ``key``, with the settings among them.
+        options: The options whose variables count.
+    """
+    if given.get("no_control"):
+        given = {**given, "control": False}  # both options are compared as ``control``
+
+    found = [value for option in options for value in _values_of_variable(option)]
+    if "config_file" not in given:  # otherwise the variable's file is not used at all
+        # Where a variable overrides an entry of the file, only the variable counts.
+        in_variables = {value.key for value in found}
+        found += [value for value in _values_of_file(options) if value.key not in in_variables]
+
+    return [
+        f"{source} is ignored, because an argument gives a different value"
+        for source, key, value in found
+        if key in given and _comparable(key, value) != _comparable(key, given[key])
+    ]
+
+
+def _values_of_variable(option: Option) -> list[_EnvironmentValue]:
+    """Return the values that an option's variable would give. That of settings has several."""
+    values: dict[str, Any]
+    try:
+        value = read_variable(option)
+    except ConfigError as error:
+        values = {option.key: error}  # which differs from every argument
+    else:
+        if value is None:
+            values = {}
+        elif option.key == "no_control" and value:
+            values = {"control": False}
+        elif option.key == "changes":
+            values = dict(value)
+        else:
+            values = {option.key: value}
+
+    if option.key == "changes":
+        return [
+            _EnvironmentValue(f"{key} in {option.variable}", key, value)
+            for key, value in values.items()
+        ]
+    return [_EnvironmentValue(option.variable, key, value) for key, value in values.items()]
+
+
+def _values_of_file(options: Sequence[Option]) -> list[_EnvironmentValue]:
+    """Return the values that the file of ``TRIO_GOSSIP_CONFIG`` would give."""
+    variable = CONFIG_OPTION.variable
+    values = read_config_file(read_variable(CONFIG_OPTION), options, variable)
+    if values.pop("no_control", False):
+        values["control"] = False
+    settings = values.pop("changes", {})
+    values |= settings
+    return [
+        _EnvironmentValue(f"{key} in the file of {variable}", key, value)
+        for key, value in values.items()
+    ]
+
+
+def _comparable(key: str, value: Any) -> object:
+    """Return a value in a form that does not depend on the type in which a program gave it."""
+    if isinstance(value, bytes | os.PathLike):
+        return os.fsdecode(value)  # pyright: ignore[reportUnknownArgumentType] - any path
+    # A keyring object is recognized by a method, since its class is imported only for encryption.
+    if key == "keyring" and hasattr(value, "snapshot"):
+        return value.list()
+    if isinstance(value, Address):
+        return str(value)
+    if isinstance(value, list | tuple | set | frozenset):
+        items = [str(item) for item in cast("Iterable[object]", value)]
+        if key == "join":  # the order of seeds does not matter, and one item may hold several
+            return set(split_seeds(" ".join(items)))
+        return items
+    return value
+
+
+def describe_unknown_variables() -> list[str]:
+    """Return a line for each variable that only looks like one of ours, without its value."""
+    # What to suggest for each word after the prefix. A later source overrides an earlier one.
+    suggestions = {name: f"{PREFIX}SET={name}=VALUE" for name in SETTINGS}
+    suggestions |= {name.removeprefix(PREFIX).lower(): name for name in OTHER_VARIABLES}
+    suggestions |= spellings(OPTIONS, lambda option: option.variable)
+    return [
+        visible(f"unknown variable {name}{hint(rest, suggestions)}")
+        for name, rest in sorted(unknown_variables().items())
+    ]
