@@ -10,7 +10,7 @@ from trio_gossip import (
     PeerUnreachableError,
     QuestionRefusedError,
 )
-from trio_gossip._runtime.rpc.serf import _Batch, _Call
+from trio_gossip._runtime.rpc.serf import _Batch, _QueryCall
 from trio_gossip.codec._services import SERF_SERVICE
 from trio_gossip.services._serf.wire import LEAVE, write_map
 
@@ -99,7 +99,7 @@ async def test_responses_arrive_despite_packet_loss(gossip_network, clusters):
 
 
 def test_a_query_ack_after_the_response_does_not_overwrite_the_response():
-    batch, call = _Batch(), _Call()
+    batch, call = _Batch(), _QueryCall()
     batch.calls["a"] = call
     batch.on_response("a", b"answer")
     batch.on_response("a", None)

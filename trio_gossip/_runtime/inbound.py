@@ -38,11 +38,13 @@ class InboundSlots:
         self._sources: dict[str, str] = {}
         """The host from which a member connects, if it advertises another one."""
         self._reserved: Counter[str] | None = None
+        """The reserved slots of each host, or None if they have to be counted again."""
 
     def record_source(self, member: Member, host: str) -> None:
         """Record that a member connects from ``host``, which may be a NAT gateway or a proxy."""
         if host != self._sources.get(member.name, member.address.host):
-            self._sources[member.name], self._reserved = host, None
+            self._sources[member.name] = host
+            self._reserved = None
 
     def member_changed(self, member: Member) -> None:
         """Recount the reserved slots when they are next needed."""
@@ -52,16 +54,19 @@ class InboundSlots:
 
     def has_slot(self, host: str, members: Callable[[], Sequence[Member]]) -> bool:
         """Return whether another stream of ``host`` fits, given a source of the active members."""
+        # Usually the stream fits even without reservations, which saves a pass over all members.
         if _fits(self._open[host], self._total):
             return True
         if self._reserved is None:
             self._reserved = self._reserve(members())
         if self._open[host] < self._reserved[host]:
             return True
+        # The streams beyond each host's reserved slots compete for the shared ones.
         shared = self._open - self._reserved
         return _fits(shared[host], shared.total())
 
     def _reserve(self, members: Sequence[Member]) -> Counter[str]:
+        """Count the reserved slots of each host. A small cluster needs none."""
         reserved = Counter[str]()
         if RESERVED_PER_MEMBER * len(members) > INBOUND_PER_HOST_MAX:
             for member in members:

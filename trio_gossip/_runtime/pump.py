@@ -67,6 +67,7 @@ class Pump:
         channel: The protocol state machine.
         unsent_max: The number of frames that may wait for the writer before the reader pauses.
         read_bytes: The maximum size of one read.
+        on_written: Called when the writer task has finished a batch.
 
     Attributes:
         scope: Cancelled to close the connection.
@@ -79,20 +80,30 @@ class Pump:
         unsent_max: float = math.inf,
         *,
         read_bytes: int = READ_BYTES,
+        on_written: Callable[[], None] = lambda: None,
     ) -> None:
         self._read_bytes = read_bytes
         self.scope = trio.CancelScope()
         self.reads = 0
         self._channel = channel
         self._unsent_max = unsent_max
-        self.on_written: Callable[[], None] = lambda: None
+        self._on_written = on_written
         self._sendable = trio.lowlevel.ParkingLot()
+        """Holds the writer task while there is nothing to send."""
         self._sent = trio.lowlevel.ParkingLot()
+        """Holds the reader task while more than ``unsent_max`` frames wait for the writer."""
         self._rest: bytes | None = None
-        """The remainder of a batch that the stream could not accept without blocking."""
+        """The remainder of a batch that the stream could not accept without blocking.
+
+        None means that all was sent. Empty bytes still need a ``send_all``; see ``send_nowait``.
+        """
         self._reading = trio.CancelScope()
         self._read_error: Exception | None = None
         """The error from the poller's callback, for the reader task to raise."""
+        # `run` sets these three, once there is a stream.
+        self._send: Callable[[bytes], bytes | None]
+        self._receive: Callable[[int], bytes | None]
+        self._nursery: trio.Nursery
         channel.wake = self._wake_writer
 
     def _wake_writer(self) -> None:
@@ -104,7 +115,7 @@ class Pump:
             self._rest = self._send(channel.data_to_send())
             if self._rest is None:
                 return
-            channel.is_writing = True
+            channel.is_writing = True  # the writer task sends the rest
         self._sendable.unpark_all()
 
     async def dial(
@@ -149,9 +160,10 @@ class Pump:
                 nothing.
         """
         watch_stream(stream, patience)
+        # A stream's own methods are looked up once, and not for each frame.
         self._send = getattr(stream, "send_nowait", partial(send_nowait, stream))
         self._receive = getattr(stream, "receive_nowait", partial(receive_nowait, stream))
-        reason = "the peer stopped reading"
+        reason = "the peer stopped reading"  # stands if the writer cancels the reader
         async with trio.open_nursery() as self._nursery:
             self._nursery.start_soon(self._write, stream, opening, patience)
             reason = await self._read(stream)
@@ -159,6 +171,7 @@ class Pump:
         return reason
 
     async def _write(self, stream: trio.abc.Stream, opening: bytes, seconds: float) -> None:
+        """Send the opening bytes, and then the channel's batches, until the stream fails."""
         channel = self._channel
         self._rest = opening or None
         try:
@@ -166,7 +179,9 @@ class Pump:
                 if self._rest is not None:
                     await self._send_rest(stream, seconds)
                 channel.is_writing = False
-                self.on_written()
+                self._on_written()
+                # If `is_writing` is set during this wait, `_wake_writer` has begun a batch and left
+                # its rest. That must be sent before another batch is taken.
                 while not (channel.has_data or channel.is_writing):
                     await self._sendable.park()
                 if not channel.is_writing:
@@ -178,17 +193,25 @@ class Pump:
             self._sent.unpark_all()
 
     async def _send_rest(self, stream: trio.abc.Stream, seconds: float) -> None:
-        """Send the rest of a batch. Its own frame keeps an idle writer from holding the data."""
-        data, self._rest = self._rest or b"", None
-        for start in range(0, len(data) or 1, WRITE_BYTES):
+        """Send the rest of a batch, and raise TooSlowError if a part of it takes ``seconds``.
+
+        This is a function of its own so that the data is freed before the writer goes idle.
+        """
+        data = self._rest or b""
+        self._rest = None
+        # An empty rest gets one pass too: the stream may have an error or buffered bytes pending.
+        for start in range(0, max(len(data), 1), WRITE_BYTES):
             part: bytes | None = data[start : start + WRITE_BYTES]
-            if part and start % _BURST_BYTES:
+            # The first part of each burst goes through `send_all`, which lets other tasks run.
+            is_within_burst = start % _BURST_BYTES != 0
+            if part and is_within_burst:
                 part = self._send(part)
             if part is not None:
                 with trio.fail_after(seconds):
                     await stream.send_all(part)
 
     def _pop_batch(self) -> None:
+        """Take the channel's next batch, and leave in ``_rest`` what is not sent at once."""
         channel = self._channel
         is_long = bool(channel.backlog)  # then `send_all` lets other tasks run between the chunks
         data = channel.data_to_send()
@@ -198,6 +221,7 @@ class Pump:
             self._sent.unpark_all()
 
     async def _read(self, stream: trio.abc.Stream) -> str:
+        """Read until the stream ends or fails, and return the reason."""
         try:
             with self._reading:
                 await self._read_until_end(stream)
@@ -212,6 +236,11 @@ class Pump:
         return "ended"
 
     async def _read_until_end(self, stream: trio.abc.Stream) -> None:
+        """Pass the stream's bytes to the channel.
+
+        If this thread has a poller, that does most reads through ``_read_nowait`` while this task
+        waits. It leaves the end of the stream and backpressure to this task.
+        """
         channel = self._channel
         poller = current_poller()
         descriptor = -1 if poller is None else stream_descriptor(stream)
@@ -223,6 +252,7 @@ class Pump:
                 del data  # an idle reader must not hold it
                 while channel.unsent_frames > self._unsent_max:
                     await self._sent.park()
+                # The poller drops the callback whenever that leaves a read to this task.
                 if poller is not None and descriptor >= 0:
                     poller.add_reader(descriptor, on_readable)
         finally:
@@ -235,7 +265,7 @@ class Pump:
     def _read_nowait(self) -> bool:
         """Read on behalf of the waiting reader task. Return False if that task must take over."""
         channel = self._channel
-        size = self._read_size() if channel.missing else self._read_bytes
+        size = self._read_size() if channel.missing else self._read_bytes  # usually saves a call
         if channel.unsent_frames > self._unsent_max:
             return False
         try:
@@ -243,10 +273,10 @@ class Pump:
             if data is None:
                 return False
             self.reads += 1
-            while data:
+            while data:  # a stream that reads whole records may return more than `size`
                 channel.receive_data(data[:size])
                 data = data[size:]
-        except Exception as error:
+        except Exception as error:  # a callback of the poller must not raise
             self._read_error = error
             self._reading.cancel()
             return False

@@ -193,10 +193,10 @@ def test_the_seen_buffer_is_bounded_and_treats_evicted_messages_as_old():
     seen = SeenBuffer(clock)
     for time in range(1, 400):
         clock.witness(time)
-        assert seen.is_new(time, time, 4000)
+        assert seen.remember(time, time, 4000)
     assert sum(4064 for _, items in seen.latest() for _ in items) <= SEEN_BYTES_MAX
-    assert not seen.is_new(1, 1, 4000), "an evicted message must count as too old"
-    assert not seen.is_new(399, 399, 4000)
+    assert not seen.remember(1, 1, 4000), "an evicted message must count as too old"
+    assert not seen.remember(399, 399, 4000)
 
 
 def test_the_seen_buffer_omits_events_that_agents_would_consider_too_old():
@@ -204,7 +204,7 @@ def test_the_seen_buffer_omits_events_that_agents_would_consider_too_old():
     seen = SeenBuffer(clock)
     for time in (1, 300, 301):
         clock.witness(time)
-        seen.is_new(time, "a", 1)
+        seen.remember(time, "a", 1)
     assert [time for time, _ in seen.latest()] == [300, 301]
 
 
@@ -212,5 +212,5 @@ def test_a_message_older_than_the_seen_buffer_window_is_not_new():
     clock = Clock()
     seen = SeenBuffer(clock)
     clock.witness(TICKS + 9)
-    assert not seen.is_new(9, "a", 1)
-    assert seen.is_new(10, "a", 1)
+    assert not seen.remember(9, "a", 1)
+    assert seen.remember(10, "a", 1)

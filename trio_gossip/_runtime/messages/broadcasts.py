@@ -33,11 +33,12 @@ class DrainBroadcasts:
         engine = self._driver.engine
         queued = engine.queued_broadcasts()
         unfetched = engine.unfetched_broadcasts()
+        # Both waits end when this is the only active member, since nobody is left to tell.
         while engine.active > 1 and queued & engine.queued_broadcasts():
             await self._progress.park()
         with trio.move_on_after(SILENCE_SECONDS) as silence:
             while engine.active > 1 and (left := unfetched & engine.unfetched_broadcasts()):
-                if len(left) < len(unfetched):
+                if len(left) < len(unfetched):  # a fetch has ended the silence
                     unfetched = left
                     silence.deadline = trio.current_time() + SILENCE_SECONDS
                 await self._progress.park()

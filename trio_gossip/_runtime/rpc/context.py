@@ -21,9 +21,17 @@ INLET: Final[ContextVar[Inlet | None]] = ContextVar("inlet of a stream", default
 
 
 def may_retry(error: PeerUnreachableError, *, again: bool) -> bool:
-    """Return whether this task's call may go to another member. That must not repeat an item."""
+    """Return whether this task's call may be tried again after its member became unreachable.
+
+    Args:
+        error: The error of the last attempt.
+        again: Whether the program allows its handler to run twice.
+    """
+    if error.may_have_begun and not again:
+        return False
+    # A stream would start from its beginning, so its reader would get items twice.
     inlet = INLET.get()
-    return (again or not error.may_have_begun) and (inlet is None or not inlet.received)
+    return inlet is None or not inlet.received
 
 
 def check_name(name: str) -> None:

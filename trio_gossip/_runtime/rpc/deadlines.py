@@ -22,13 +22,12 @@ class Deadline:
         unresponsive: The member that owed a response when the deadline passed.
     """
 
-    is_counted = False
-    unresponsive: str | None = None
-
     def __init__(self, name: str, seconds: float) -> None:
         self._name = name
         self._seconds = seconds
         self.at = trio.current_time() + seconds
+        self.is_counted = False
+        self.unresponsive: str | None = None
 
     def error(self) -> CallTimeoutError:
         """Return the error for the caller."""
@@ -51,12 +50,13 @@ class DeadlineTimer:
         self._host = host
         self._callbacks: dict[Deadline, Callable[[], None]] = {}
         self._sleep: trio.CancelScope | None = None
+        """The scope in which the timer's task sleeps, or None if there is no such task."""
 
     def add(self, deadline: Deadline, callback: Callable[[], None]) -> None:
         """Call a function at a deadline, unless that is discarded first."""
         self._callbacks[deadline] = callback
         if self._sleep is None:
-            self._sleep = trio.CancelScope()
+            self._sleep = trio.CancelScope()  # stands in until the task runs, so only one starts
             self._host.nursery.start_soon(self._run)
         elif deadline.at < self._sleep.deadline:
             self._sleep.deadline = deadline.at
@@ -67,9 +67,11 @@ class DeadlineTimer:
 
     async def _run(self) -> None:
         while self._callbacks:
-            with trio.move_on_at(min(each.at for each in self._callbacks)) as self._sleep:
+            earliest = min(deadline.at for deadline in self._callbacks)
+            with trio.move_on_at(earliest) as self._sleep:
                 await trio.sleep_forever()
             now = trio.current_time()
-            for deadline in [each for each in self._callbacks if each.at <= now]:
+            due = [deadline for deadline in self._callbacks if deadline.at <= now]
+            for deadline in due:
                 self._callbacks.pop(deadline)()
         self._sleep = None

@@ -7,7 +7,7 @@ later.
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, NamedTuple
 
 from trio_gossip._util.lru import LRUDict
 
@@ -28,28 +28,36 @@ OUTLIERS_MAX: Final = 1024
 """Maximum number of (member, handler) pairs whose errors are remembered. The oldest is dropped."""
 
 
+class _Penalty(NamedTuple):
+    """The consecutive errors of a handler, and the time until which its member is avoided."""
+
+    errors: int
+    until: float
+
+
 class Outliers:
     """The consecutive errors of each handler at each member. It reads no clock."""
 
     def __init__(self) -> None:
-        self._failing: LRUDict[tuple[str, str], tuple[int, float]] = LRUDict()
-        """The number of errors, and the time until which the member is avoided."""
+        self._failing: LRUDict[tuple[str, str], _Penalty] = LRUDict()
+        """The penalties, by member and handler name."""
 
     def is_avoided(self, member: str, handler: str, now: float) -> bool:
         """Return whether calls of a handler should go to other members for now."""
-        found = self._failing.get((member, handler))
-        return found is not None and now < found[1]
+        penalty = self._failing.get((member, handler))
+        return penalty is not None and now < penalty.until
 
     def record_error(self, member: str, handler: str, now: float) -> None:
         """Record an error or a timeout. Calls that were already in flight add no penalty."""
         if self.is_avoided(member, handler, now):
             return
-        errors = self._failing.get((member, handler), (0, now))[0] + 1
+        previous = self._failing.get((member, handler))
+        errors = 1 if previous is None else previous.errors + 1
         seconds = 0.0
         if errors > ERRORS_TOLERATED:
-            doublings = min(errors - ERRORS_TOLERATED - 1, 16)
+            doublings = min(errors - ERRORS_TOLERATED - 1, 16)  # a huge power overflows a float
             seconds = min(AVOID_SECONDS * 2**doublings, AVOID_SECONDS_MAX)
-        self._failing.put((member, handler), (errors, now + seconds), OUTLIERS_MAX)
+        self._failing.put((member, handler), _Penalty(errors, now + seconds), OUTLIERS_MAX)
 
     def record_success(self, member: str, handler: str) -> None:
         """Record that a handler succeeded, which ends any penalty."""

@@ -34,10 +34,14 @@ async def send_items(items: AsyncGenerator[bytes, None]) -> None:
     burst_ends = trio.current_time()
     try:
         async for item in items:
+            # Wait if the window is full. After a burst the wait ends at once, but lets other tasks
+            # run.
             if not outlet.put(item) or trio.current_time() >= burst_ends:
-                # A cancel scope that is open at the `yield` must raise inside the generator.
+                # A cancel scope that is open at the `yield` must raise inside the generator,
+                # hence the shield. A cancelled call closes the outlet, which ends the wait.
                 with trio.CancelScope(shield=True):
-                    outlet.wait((ready := trio.Event()).set)
+                    ready = trio.Event()
+                    outlet.wait(ready.set)
                     await ready.wait()
                 if outlet.is_closed:
                     break

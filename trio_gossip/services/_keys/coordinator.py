@@ -68,8 +68,9 @@ class KeyRound:
         while self._waiting and self._in_flight < REQUESTS_AT_ONCE:
             name = self._waiting.popleft()
             if name == self._host.name:
-                self._answers[name] = answer = self._locally(self._request)
-                if not answer.ok:
+                answer = self._locally(self._request)
+                self._answers[name] = answer
+                if not answer.ok:  # no other member has been contacted yet
                     self._waiting.clear()
                 continue
             try:
@@ -86,6 +87,7 @@ class KeyRound:
         self._waiting.clear()
 
     def _on_response(self, name: str, answer: bytes | Exception) -> None:
+        """Record a member's response, or its failure, and contact the next member."""
         self._in_flight -= 1
         if isinstance(answer, bytes):
             try:
@@ -204,6 +206,7 @@ class KeyChange:
         checking.start()
 
     def _checked(self, answers: dict[str, KeyAnswer]) -> None:
+        """Decide after a round of checks: give up, check the members that joined, or commit."""
         self._checking = None
         known = self._answers | answers
         active = self._active()
@@ -211,10 +214,12 @@ class KeyChange:
         self._answers = {name: known[name] for name in active if name in known}
         leased = [name for name, answer in self._answers.items() if answer.ok]
         newcomers = [name for name in active if name not in known]
+        # The first leases might expire during the commit, and leave the change incomplete.
         if self._host.now >= self._started + CHECK_SECONDS:
             late = f"the check phase took more than {CHECK_SECONDS:g} seconds"
             self._answers[self._host.name] = KeyAnswer(ok=False, error=late)
-        if not self._is_wanted or not all(each.ok for each in self._answers.values()):
+        all_agree = all(answer.ok for answer in self._answers.values())
+        if not (self._is_wanted and all_agree):
             self._release(leased)
         elif newcomers:
             self._check(newcomers)
@@ -229,11 +234,13 @@ class KeyChange:
     # -- commit phase -------------------------------------------------------------------
 
     def _commit(self) -> None:
+        """Apply the change on the members that were checked. Only this phase sends the secret."""
         self._request = attrs.evolve(self._request, phase=KeyPhase.DO, secret=self._secret)
         self._secret = b""
-        self._run_round(self._request, list(self._answers), self._done)
+        self._run_round(self._request, list(self._answers), self._committed)
 
-    def _done(self, answers: dict[str, KeyAnswer]) -> None:
+    def _committed(self, answers: dict[str, KeyAnswer]) -> None:
+        """End the change after the commit phase. Members that joined meanwhile count as failed."""
         if list(answers) == [self._host.name] and not answers[self._host.name].ok:
             # The change failed locally, so it was not sent to any other member.
             others = [name for name in self._answers if name != self._host.name]
@@ -253,6 +260,8 @@ class KeyChange:
 
 
 def _report(operation: KeyOperation, key_id: bytes, answers: Mapping[str, KeyAnswer]) -> KeyReport:
+    # A local change that could not be saved counts as done while the operation runs, but it has an
+    # error, and so fails in the report.
     ordered = {
         name: attrs.evolve(answers[name], ok=not answers[name].error) for name in sorted(answers)
     }

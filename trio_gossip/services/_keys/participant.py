@@ -51,9 +51,11 @@ class KeyParticipant:
         return ""
 
     def _change(self, request: KeyRequest, source: str, now: float) -> None:
+        """Take one phase of a change. Raise ValueError with the reason if that is not possible."""
         lease = self._held(now)
         holds_lease = lease is not None and (lease.holder, lease.change) == (source, request.change)
         if request.phase is KeyPhase.CHECK:
+            # A coordinator runs one change at a time, so it may replace its own lease.
             if lease is not None and lease.holder != source:
                 raise ValueError(f"{lease.holder} is changing the keys")
             self._check(request)
@@ -65,16 +67,18 @@ class KeyParticipant:
             # A fault that began after the check must still keep the key from being sent.
             self._check_fault()
             self._commit(request)
-        elif holds_lease:
+        elif holds_lease:  # a late release must not end the lease of another change
             self._lease = None
 
     def _held(self, now: float) -> Lease | None:
+        """Return the lease, unless it has expired or its holder is gone."""
         lease = self._lease
         if lease is None or now >= lease.until or not self._is_active(lease.holder):
             return None
         return lease
 
     def _check(self, request: KeyRequest) -> None:
+        """Raise ValueError if the change could not be applied. Repeating a change is no error."""
         self._check_fault()
         store = self.store
         ids = store.ids()
@@ -84,7 +88,7 @@ class KeyParticipant:
         elif request.operation is KeyOperation.USE:
             if request.key_id not in ids:
                 raise ValueError("the key is not installed")
-        elif request.key_id == ids[0]:
+        elif request.key_id == ids[0]:  # a removal; the primary key is listed first
             raise ValueError("the key is its primary key")
 
     def _check_fault(self) -> None:

@@ -46,8 +46,11 @@ LISTINGS_MAX: Final = 8
 
 @attrs.frozen
 class KeyCommand:
-    """A command for :meth:`Keys.call`. ``key`` is the secret for an install, and otherwise a key
-    ID.
+    """A command for :meth:`Keys.call`.
+
+    Attributes:
+        key: The secret for an install, and otherwise a key ID.
+        leaked: Whether to remove the key without a grace period.
     """
 
     operation: KeyOperation
@@ -68,14 +71,13 @@ class Keys(Service):
 
     code = KEYS_SERVICE
 
-    _host: Host
-
     def __init__(self, store: KeyStore) -> None:
+        self._host: Host  # set by `attach`
         self._participant = KeyParticipant(store, self._is_active)
         # These methods are optional, because existing KeyStore implementations may lack them.
-        self._unsaved: Callable[[], str] = getattr(store, "unsaved", str)
-        self._save_again: Callable[[], object] = getattr(store, "save_again", str)
-        self._warning: Callable[[], str] = getattr(store, "warning", str)
+        self._unsaved: Callable[[], str] = getattr(store, "unsaved", lambda: "")
+        self._save_again: Callable[[], object] = getattr(store, "save_again", lambda: None)
+        self._warning: Callable[[], str] = getattr(store, "warning", lambda: "")
         self._listings: dict[int, KeyListing] = {}
         self._change: KeyChange | None = None
         self._change_token: int | None = None
@@ -114,12 +116,13 @@ class Keys(Service):
             request = decode_request_untrusted(payload)
         except DecodeError as error:
             raise RequestRefusedError(f"malformed key request: {error.reason}") from None
-        fault, ids = self._act(request, source)
+        failure, ids = self._act(request, source)
+        # Older members reject a response that has a warning.
         is_capable = any(
             member.name == source and supports(member, KEY_WARNINGS_CAPABILITY)
             for member in self._host.members()
         )
-        return encode_answer(fault, ids, self._warning() if is_capable else "")
+        return encode_answer(failure, ids, self._warning() if is_capable else "")
 
     # -- internals ----------------------------------------------------------------------
 
@@ -127,8 +130,11 @@ class Keys(Service):
         return any(member.name == name for member in self._host.members())
 
     def _act(self, request: KeyRequest, source: str) -> tuple[str, tuple[bytes, ...]]:
+        """Handle a request, and return its error, or ``""``, and the IDs of the local keys."""
         error = self._participant.act(request, source, self._host.now)
         self._host.bump("key_request_denied" if error else "key_request_done")
+        # A change that could not be saved takes effect, but is reported as a failure, as is each
+        # listing until it is saved: a restart would bring the old keys back.
         if not error and (request.phase is KeyPhase.DO or request.operation is KeyOperation.LIST):
             error = self._unsaved()
             self._schedule_save()
@@ -152,7 +158,7 @@ class Keys(Service):
         """
         error, ids = self._act(request, self._host.name)
         is_done = error in ("", self._unsaved())
-        return KeyAnswer(is_done, error, tuple(each.hex() for each in ids), self._warning())
+        return KeyAnswer(is_done, error, tuple(key_id.hex() for key_id in ids), self._warning())
 
     def _list(self, token: int) -> None:
         if len(self._listings) >= LISTINGS_MAX:
@@ -162,7 +168,8 @@ class Keys(Service):
             del self._listings[token]
             self._host.complete(token, report)
 
-        listing = self._listings[token] = KeyListing(self._host, self._locally, ended)
+        listing = KeyListing(self._host, self._locally, ended)
+        self._listings[token] = listing  # first, because it may end before `start` returns
         listing.start()
 
     def _start(self, command: KeyCommand, token: int) -> None:

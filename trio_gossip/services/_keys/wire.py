@@ -95,27 +95,28 @@ def decode_request_untrusted(payload: bytes) -> KeyRequest:
     Raises:
         DecodeError: The payload is not a valid request.
     """
-    items = _items(payload, 7)
+    _version, operation_code, phase_code, change, key_id, secret, leaked = _items(payload, 7)
     try:
-        operation = KeyOperation(_small(items[1]))
-        phase = KeyPhase(_small(items[2]))
+        operation = KeyOperation(_integer(operation_code))
+        phase = KeyPhase(_integer(phase_code))
     except ValueError:
         raise DecodeError("field") from None
     request = KeyRequest(
         operation,
         phase,
-        uint64(items[3]),
-        data(items[4], KEY_ID_BYTES),
-        data(items[5], SECRET_BYTES_MAX),
-        flag(items[6]),
+        uint64(change),
+        data(key_id, KEY_ID_BYTES),
+        data(secret, SECRET_BYTES_MAX),
+        flag(leaked),
     )
+
     is_list = operation is KeyOperation.LIST
-    is_install = operation is KeyOperation.INSTALL and phase is KeyPhase.DO
-    if (
-        (is_list and phase is not KeyPhase.CHECK)
-        or len(request.key_id) != (0 if is_list else KEY_ID_BYTES)
-        or bool(request.secret) != is_install
-    ):
+    if is_list and phase is not KeyPhase.CHECK:  # a listing has only that phase
+        raise DecodeError("field")
+    if len(request.key_id) != (0 if is_list else KEY_ID_BYTES):  # only a change names a key
+        raise DecodeError("field")
+    needs_secret = operation is KeyOperation.INSTALL and phase is KeyPhase.DO
+    if bool(request.secret) != needs_secret:
         raise DecodeError("field")
     return request
 
@@ -136,17 +137,19 @@ def decode_answer_untrusted(payload: bytes) -> KeyAnswer:
     Raises:
         DecodeError: The payload is not a valid response.
     """
-    items = _items(payload, 3, 4)
-    error = text(items[1], ERROR_TEXT_MAX)
-    ids = data(items[2], IDS_MAX * KEY_ID_BYTES)
-    if not ids or len(ids) % KEY_ID_BYTES:
+    _version, raw_error, raw_ids, *optional = _items(payload, 3, 4)
+    error = text(raw_error, ERROR_TEXT_MAX)
+    ids = data(raw_ids, IDS_MAX * KEY_ID_BYTES)
+    if not ids or len(ids) % KEY_ID_BYTES:  # every member has at least its primary key
         raise DecodeError("field")
     starts = range(0, len(ids), KEY_ID_BYTES)
     keys = tuple(ids[at : at + KEY_ID_BYTES].hex() for at in starts)
-    return KeyAnswer(not error, error, keys, *(text(each, ERROR_TEXT_MAX) for each in items[3:]))
+    warning = text(optional[0], ERROR_TEXT_MAX) if optional else ""
+    return KeyAnswer(ok=not error, error=error, keys=keys, warning=warning)
 
 
 def _items(payload: bytes, *counts: int) -> list[object]:
+    """Decode an array that starts with ``KEYS_VERSION``, and has one of these lengths."""
     (items,) = load_arrays_untrusted(payload, 0, 1)
     if len(items) not in counts or type(items[0]) is not int:
         raise DecodeError("shape")
@@ -155,7 +158,7 @@ def _items(payload: bytes, *counts: int) -> list[object]:
     return items
 
 
-def _small(value: object) -> int:
+def _integer(value: object) -> int:
     if type(value) is not int:
         raise DecodeError("field")
     return value

@@ -40,10 +40,11 @@ class _End(ABC):
         self._item_max = item_max
         self._parts: deque[bytes] = deque()
         self._waiter: list[Callable[[], object]] = []
+        """At most one callback. Of two threads that pop it from the list, only one gets it."""
 
     @abstractmethod
     def is_ready(self) -> bool:
-        """Return whether the program can go on."""
+        """Return whether the handler or reader at this end can go on without waiting."""
 
     def wait(self, callback: Callable[[], object]) -> None:
         """Call a function once, in either thread, when this end is ready or closed."""
@@ -65,6 +66,7 @@ class _End(ABC):
             callback()
 
     def _pop_parts(self) -> bytes:
+        """Remove and join the parts that are queued now. The other thread may be adding more."""
         return b"".join([self._parts.popleft() for _ in range(len(self._parts))])
 
 
@@ -81,12 +83,13 @@ class Outlet(_End):
     def __init__(
         self, number: int, item_max: int, due: deque[Outlet], flush: Callable[[], None]
     ) -> None:
-        super().__init__(call, item_max)
+        super().__init__(call, item_max)  # `post` calls directly, until the handler replaces it
         self.number = number
         self._due = due
         self._flush = flush
         self._is_due = False
         self._unsent = bytearray()
+        # Totals in bytes: put by the handler, sent to the caller, and taken by its reader.
         self._produced = 0
         self._sent = 0
         self._read = 0
@@ -97,7 +100,8 @@ class Outlet(_End):
     def put(self, item: object) -> bool:
         """Queue an item. Return False if the handler has to ``wait``, even after its last item.
 
-        So all that a handler has put fits the window when it ends, and precedes its outcome.
+        That last wait ensures that all items fit the window when the handler ends, so that they can
+        be sent before its outcome.
         """
         if not isinstance(item, bytes):
             raise TypeError(f"an item must be bytes, not {type(item).__name__}")
@@ -107,7 +111,7 @@ class Outlet(_End):
             return False
         self._produced += _LENGTH.size + size
         self._parts.append(_LENGTH.pack(size) + item)
-        if not self._is_due:
+        if not self._is_due:  # a burst of items crosses to the member's thread only once
             self._is_due = True
             self._due.append(self)
             self.post(self._flush)
@@ -117,13 +121,15 @@ class Outlet(_End):
         """Return the queued bytes that fit the window."""
         self._is_due = False  # first, so that an item that misses this batch asks for another
         self._unsent += self._pop_parts()
-        data = bytes(self._unsent[: self._read + STREAM_WINDOW_BYTES - self._sent])
+        room = self._read + STREAM_WINDOW_BYTES - self._sent
+        data = bytes(self._unsent[:room])
         del self._unsent[: len(data)]
         self._sent += len(data)
         return data
 
     def on_read(self, total: int) -> None:
         """Move the window, since the reader has taken ``total`` bytes."""
+        # A report must be news, and the reader cannot have taken more than was sent.
         if not self._read < total <= self._sent:
             raise DecodeError("field")
         self._read = total
@@ -139,14 +145,15 @@ class Inlet(_End):
         received: The bytes that have arrived. After the first, the call must not be retried.
     """
 
-    _report: Callable[[int], None]
-
     def __init__(self, post: ToMember, item_max: int) -> None:
         super().__init__(post, item_max)
         self.received = 0
         self._read = 0
         self._reported = 0
+        """The total that the sender was last told has been read. Its window starts there."""
+        self._report: Callable[[int], None] = lambda _: None
         self._partial = bytearray()
+        """The bytes that have been taken, but do not make up a whole item yet."""
         self._error: Exception | None = None
 
     def is_ready(self) -> bool:
@@ -154,7 +161,8 @@ class Inlet(_End):
 
     def receive_data(self, data: bytes, report: Callable[[int], None]) -> None:
         """Queue bytes for the reader. ``report`` tells their sender how many it has taken."""
-        if not 0 < len(data) <= self._reported + STREAM_WINDOW_BYTES - self.received:
+        room = self._reported + STREAM_WINDOW_BYTES - self.received
+        if not 0 < len(data) <= room:
             raise DecodeError("field")
         self.received += len(data)
         self._report = report
@@ -174,6 +182,7 @@ class Inlet(_End):
         self._partial += data
         self._read += len(data)
         items = self._split()
+        # Report after half a window, so that the sender can go on while the report travels.
         if self._read - self._reported >= STREAM_WINDOW_BYTES // 2:
             self._reported = self._read
             self.post(partial(self._report, self._read))
@@ -186,6 +195,7 @@ class Inlet(_End):
         return None
 
     def _split(self) -> list[bytes]:
+        """Remove the complete items from the front of ``_partial``, and return them."""
         data = self._partial
         items = list[bytes]()
         at = 0
@@ -193,7 +203,7 @@ class Inlet(_End):
             (size,) = _LENGTH.unpack_from(data, at)
             if size > self._item_max:
                 self._parts.append(b"")  # the reader must not sleep before it gets the error
-                if items:
+                if items:  # deliver these first; the next `take` raises
                     break
                 text = f"an item of {size} bytes is too large"
                 raise AnswerError(f"{text}: message_bytes_max is {self._item_max} here")

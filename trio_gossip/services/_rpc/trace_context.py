@@ -17,8 +17,10 @@ def encode_context(number: int, fields: dict[str, str], increment: Callable[[str
     """Return a call's trace context, and count the fields that cannot be sent."""
     data = number.to_bytes(8, "big")
     lines = (f"{name}:{value}\n".encode(errors="replace") for name, value in fields.items())
-    for line in sorted(lines, key=len):
-        if len(data) + len(line) <= CONTEXT_BYTES_MAX and line.count(b"\n") == 1:
+    for line in sorted(lines, key=len):  # shortest first, so that the longest are left out
+        fits = len(data) + len(line) <= CONTEXT_BYTES_MAX
+        is_one_line = line.count(b"\n") == 1  # a line feed within it would start another field
+        if fits and is_one_line:
             data += line
         else:
             increment("ask_context_dropped")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, Generic, TypeVar
 
 import attrs
 
@@ -22,6 +22,9 @@ ticks are evicted, and messages from those ticks are dropped as too old.
 
 ITEM_BYTES: Final = 64
 """Bytes charged for each remembered message in addition to its contents."""
+
+Item = TypeVar("Item")
+"""What tells a message from others with the same Lamport time."""
 
 
 class Clock:
@@ -48,13 +51,15 @@ class Clock:
 
 
 @attrs.define
-class _Tick:
+class _Tick(Generic[Item]):
+    """The messages with one Lamport time, in order of arrival, and the bytes charged for them."""
+
     time: int
-    items: dict[object, None] = attrs.field(factory=dict[object, None])
+    items: dict[Item, None]
     size: int = 0
 
 
-class SeenBuffer:
+class SeenBuffer(Generic[Item]):
     """The messages seen in a clock's recent ticks, so that each is handled only once.
 
     Attributes:
@@ -63,26 +68,29 @@ class SeenBuffer:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._ticks: dict[int, _Tick] = {}
+        self._ticks: dict[int, _Tick[Item]] = {}
+        """A ring of ticks, by their time modulo ``TICKS``."""
         self._size = 0
         self.oldest = 0
 
-    def is_new(self, time: int, item: object, size: int) -> bool:
+    def remember(self, time: int, item: Item, size: int) -> bool:
         """Remember a message, and return whether it is neither a duplicate nor too old."""
         if time < max(self.oldest, self._clock.time - TICKS):
             return False
-        tick = self._ticks.get(time % TICKS)
-        if tick is None or tick.time != time:
-            self._forget(time % TICKS)
-            tick = self._ticks[time % TICKS] = _Tick(time)
+        slot = time % TICKS
+        tick = self._ticks.get(slot)
+        if tick is None or tick.time != time:  # a tick from an earlier lap of the ring gives way
+            self._forget(slot)
+            tick = _Tick[Item](time, {})
+            self._ticks[slot] = tick
         if item in tick.items:
             return False
         tick.items[item] = None
         tick.size += size + ITEM_BYTES
         self._size += size + ITEM_BYTES
         while self._size > SEEN_BYTES_MAX:
-            oldest = min(self._ticks.values(), key=lambda each: each.time).time
-            self.oldest = oldest + 1
+            oldest = min(kept.time for kept in self._ticks.values())
+            self.oldest = oldest + 1  # its duplicates could not be recognised any more
             self._forget(oldest % TICKS)
         return True
 
@@ -91,12 +99,12 @@ class SeenBuffer:
         if tick is not None:
             self._size -= tick.size
 
-    def latest(self) -> list[tuple[int, list[object]]]:
+    def latest(self) -> list[tuple[int, list[Item]]]:
         """Return the messages in the newer half of the buffer's time window, grouped by time.
 
         Serf agents may consider older messages too old, and log a warning for each.
         """
         since = self._clock.time - TICKS // 2
         return [
-            (each.time, list(each.items)) for each in self._ticks.values() if each.time >= since
+            (tick.time, list(tick.items)) for tick in self._ticks.values() if tick.time >= since
         ]

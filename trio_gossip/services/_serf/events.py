@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 
 import attrs
 
@@ -33,7 +33,9 @@ class Events:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._seen = SeenBuffer(clock)
+        self._seen: SeenBuffer[tuple[str, bytes]] = SeenBuffer(clock)
+        """The names and payloads of recent events."""
+        self._host: Host  # set by `attach`
 
     def attach(self, host: Host) -> None:
         """Bind to the engine."""
@@ -47,7 +49,7 @@ class Events:
         """
         name = command.name
         payload = command.payload
-        event = UserEvent(self._clock.time, name, payload, command.key is not None)
+        event = UserEvent(self._clock.time, name, payload, coalesces=command.key is not None)
         data = write_event(event)
         if len(data) > EVENT_BYTES_MAX:
             raise LocalProtocolError(
@@ -55,7 +57,9 @@ class Events:
                 f" which is over the limit of {EVENT_BYTES_MAX} bytes"
             )
         self._clock.tick()
-        self._seen.is_new(event.time, (name, payload), len(data))
+        # The event comes back by gossip, and must not be delivered to its own sender.
+        self._seen.remember(event.time, (name, payload), len(data))
+        # An event replaces a queued one with the same key. Its time is a key that no other has.
         key = event.time if command.key is None else command.key
         self._host.tell(("event", self._host.name, key), data, is_ours=True)
 
@@ -65,7 +69,7 @@ class Events:
             self._host.bump("serf_time")
             return False
         size = len(event.name) + len(event.payload)
-        if not self._seen.is_new(event.time, (event.name, event.payload), size):
+        if not self._seen.remember(event.time, (event.name, event.payload), size):
             return False
         self._host.notify(MessageReceived("", event.payload, Delivery.BROADCAST, event.name))
         return True
@@ -75,15 +79,10 @@ class Events:
         self._seen.oldest = max(self._seen.oldest, time)
 
     def recent(self) -> list[dict[str, object]]:
-        """Return the recent events for a push/pull state, so that peers can recover missed
-        events.
-        """
+        """Return the recent events for a push/pull state, from which peers recover missed ones."""
         return [
             {
-                "Events": [
-                    {"Name": name, "Payload": payload}
-                    for name, payload in cast("list[tuple[str, bytes]]", items)
-                ],
+                "Events": [{"Name": name, "Payload": payload} for name, payload in items],
                 "LTime": time,
             }
             for time, items in self._seen.latest()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from typing import Final
 
 from trio_gossip._util.messagepack import OutOfData, UnpackException, unpacker, write
 from trio_gossip.codec._base import DecodeError
@@ -11,7 +12,9 @@ from trio_gossip.services._serf.pattern_syntax import PatternError
 from trio_gossip.services._serf.patterns import Budget, matches
 from trio_gossip.services._serf.wire import MESSAGE_BYTES_MAX, TEXT_BYTES_MAX, read_map
 
-BY_NAME, BY_TAG = 0, 1
+# The first byte of a filter gives its kind.
+BY_NAME: Final = 0
+BY_TAG: Final = 1
 
 
 def write_names(names: Iterable[str]) -> bytes:
@@ -27,7 +30,7 @@ def selects(filters: Iterable[bytes], name: str, tags: Mapping[str, str]) -> boo
         PatternError: A pattern is invalid, or is too expensive to match.
     """
     budget = Budget()
-    return all(_selects(each, name, tags, budget) for each in filters)
+    return all(_selects(encoded, name, tags, budget) for encoded in filters)
 
 
 def _selects(data: bytes, name: str, tags: Mapping[str, str], budget: Budget) -> bool:

@@ -31,6 +31,9 @@ if TYPE_CHECKING:
 ANSWER_SECONDS: Final = 5.0
 """Seconds to wait for all members' responses to a Serf key query."""
 
+_MESSAGE_CHARACTERS: Final = 200
+"""Characters that are kept of the error or warning in a response."""
+
 _QUERY_NAMES: Final = {
     KeyOperation.LIST: "list-keys",
     KeyOperation.INSTALL: "install-key",
@@ -54,9 +57,8 @@ class SerfKeys(Service):
 
     code = SERF_KEYS
 
-    _host: Host
-
     def __init__(self, serf: Serf, store: KeyStore | None) -> None:
+        self._host: Host  # set by `attach`
         self._serf = serf
         self._store = store
         self._changing: int | None = None
@@ -81,25 +83,37 @@ class SerfKeys(Service):
             self._act(operation, query.payload)
         except (ValueError, LocalProtocolError) as error:
             self._host.bump("key_request_denied")
-            return write_map(KEY_RESPONSE, Message=str(error)[:200], Result=False)
+            return write_map(KEY_RESPONSE, Message=str(error)[:_MESSAGE_CHARACTERS], Result=False)
         self._host.bump("key_request_done")
-        # Serf takes the message of a successful response for a warning. Both methods are optional.
-        warning = "".join(getattr(self._store, each, str)() for each in ("unsaved", "warning"))
+        # Serf takes the message of a successful response for a warning.
+        warning = self._warning()
         if operation is not KeyOperation.LIST:
-            return write_map(KEY_RESPONSE, Message=warning[:200], Result=True)
-        keys = [base64.b64encode(each).decode() for each in self._secrets()]
+            return write_map(KEY_RESPONSE, Message=warning[:_MESSAGE_CHARACTERS], Result=True)
+        keys = [base64.b64encode(secret).decode() for secret in self._secrets()]
         return write_map(
-            KEY_RESPONSE, Keys=keys, Message=warning[:200], PrimaryKey=keys[0], Result=True
+            KEY_RESPONSE,
+            Keys=keys,
+            Message=warning[:_MESSAGE_CHARACTERS],
+            PrimaryKey=keys[0],
+            Result=True,
         )
 
+    def _warning(self) -> str:
+        """Return why the local keys would not survive a restart, or ``""``."""
+        # These methods are optional, because existing KeyStore implementations may lack them.
+        unsaved: Callable[[], str] = getattr(self._store, "unsaved", lambda: "")
+        warning: Callable[[], str] = getattr(self._store, "warning", lambda: "")
+        return unsaved() + warning()
+
     def _act(self, operation: KeyOperation, payload: bytes) -> None:
+        """Apply an operation to the local keys, or raise ValueError or LocalProtocolError."""
         store = self._store
         if store is None:
             raise LocalProtocolError("this member has no keyring")
         if store.fault():  # applies to a listing too, because it contains the key material
             raise LocalProtocolError(store.fault())
         if operation is KeyOperation.LIST:
-            self._secrets()
+            self._secrets()  # raises if the keyring does not reveal them
             return
         if payload[:1] != bytes((KEY_REQUEST,)):
             raise DecodeError("type")
@@ -161,11 +175,12 @@ class SerfKeys(Service):
         raise LocalProtocolError(f"key {command.key.hex()} is not installed on this member")
 
     def _ask(self, operation: KeyOperation, secret: bytes, done: Callable[[Answers], None]) -> None:
+        """Send an operation to all members, and call ``done`` with an answer for each of them."""
         names = tuple(member.name for member in self._host.members())
         answers = dict.fromkeys(sorted(names), KeyAnswer(ok=False, error="did not answer"))
 
         def heard(name: str, answer: bytes | None) -> None:
-            if answer is not None:
+            if answer is not None:  # None is only the ack of the query
                 answers[name] = self._read_untrusted(answer)
 
         name = INTERNAL + _QUERY_NAMES[operation]
@@ -173,15 +188,19 @@ class SerfKeys(Service):
         self._serf.ask(Ask(name, payload, names, ANSWER_SECONDS, heard), partial(done, answers))
 
     def _read_untrusted(self, data: bytes) -> KeyAnswer:
+        """Decode a member's response. A malformed one fails only that member."""
         try:
             if data[:1] != bytes((KEY_RESPONSE,)):
                 raise DecodeError("type")
             found = read_map(data[1:])
-            text = ascii(fields.data(found, b"Message").decode(errors="replace"))[1:-1][:200]
+            message = fields.data(found, b"Message").decode(errors="replace")
+            escaped = ascii(message)[1:-1]  # one printable line, without the quotes
+            text = escaped[:_MESSAGE_CHARACTERS]
             if found.get(b"Result") is not True:
                 return KeyAnswer(ok=False, error=text or "not possible")
             keys = [found.get(b"PrimaryKey"), *cast("list[object]", found.get(b"Keys") or [])]
-            ids = tuple(dict.fromkeys(map(self._id_of, filter(None, keys))))
+            # The primary key comes first, and only once. The response to a change lists no keys.
+            ids = tuple(dict.fromkeys(self._id_of(key) for key in keys if key))
             return KeyAnswer(ok=True, keys=ids, warning=text)
         except (ValueError, TypeError):
             return KeyAnswer(ok=False, error="malformed response")
@@ -193,9 +212,7 @@ class SerfKeys(Service):
     def _checked(
         self, token: int, operation: KeyOperation, secret: bytes, key_id: bytes, answers: Answers
     ) -> None:
-        """Send the change if the listing shows that every member can apply it, or else refuse
-        it.
-        """
+        """Send the change if the listing shows that every member can apply it, or refuse it."""
         if self._changing != token:
             return  # the caller has cancelled
         key = key_id.hex()
@@ -219,12 +236,17 @@ class SerfKeys(Service):
         *,
         refused: bool = False,
     ) -> None:
+        """Complete a command with its report, and with an error if a change failed anywhere."""
         report = KeyReport(operation.name.lower(), key_id.hex(), answers)
         error = None
         if operation is not KeyOperation.LIST:
             self._changing = None
             if report.failed:
                 error = KeyChangeError(report, refused=refused)
-            what = "refused" if refused else "incomplete" if error else "done"
-            self._host.bump(f"key_change_{what}")
+            if refused:
+                self._host.bump("key_change_refused")
+            elif error is not None:
+                self._host.bump("key_change_incomplete")
+            else:
+                self._host.bump("key_change_done")
         self._host.complete(token, report, error)

@@ -62,6 +62,7 @@ class Repeat:
 
 Node: TypeAlias = Characters | Anchor | Group | Repeat
 
+# Each class is written as in `Characters.ranges`: "09AZ" means 0 to 9, and A to Z.
 _POSIX: Final = {
     "alnum": "09AZaz",
     "alpha": "AZaz",
@@ -85,16 +86,30 @@ _OPERATORS: Final = {"*": (0, None), "+": (1, None), "?": (0, 1)}
 _CATEGORY: Final = re.compile(
     r"C[cfos]?|L[lmotu]?|M[cen]?|N[dlo]?|P[cdefios]?|S[ckmo]?|Z[lps]?|Any"
 )
-_REPETITION: Final = re.compile(r"(?:([*+?])|\{(0|[1-9][0-9]*)(,(0|[1-9][0-9]*)?)?\})\??")
-_FLAGS: Final = re.compile(r"\(\?([imsU]*)(?:-([imsU]+))?([:)])")
+# *, +, ?, {2}, {2,} or {2,5}, and perhaps a ? that makes it lazy
+_REPETITION: Final = re.compile(
+    r"(?:(?P<operator>[*+?])"
+    r"|\{(?P<least>0|[1-9][0-9]*)(?P<upper>,(?P<most>0|[1-9][0-9]*)?)?\})\??"
+)
+# (?i-s) sets flags for the rest of the group, and (?i-s: opens a group with these flags
+_FLAGS: Final = re.compile(r"\(\?(?P<on>[imsU]*)(?:-(?P<off>[imsU]+))?(?P<end>[:)])")
+# (, (?P<name> or (?<name>
 _OPENING: Final = re.compile(r"\((?:\?P?<[0-9A-Za-z_]+>|(?!\?))")
-_QUOTED: Final = re.compile(r"\\Q(.*?)(?:\\E|\Z)", re.DOTALL)
+_QUOTED: Final = re.compile(r"\\Q(?P<text>.*?)(?:\\E|\Z)", re.DOTALL)
 _ANCHOR: Final = re.compile(r"[$^]|\\[AzbB]")
-_NAMED_SET: Final = re.compile(r"\\([dswDSW])|\\([pP])(?:\{(\^?)([^}]*)\}|(.))")
-_POSIX_SET: Final = re.compile(r"\[:(\^?)(.*?):\]", re.DOTALL)
+# \d, \pL, \p{Lu} or \p{^Lu}, and their negations with a capital letter
+_NAMED_SET: Final = re.compile(
+    r"\\(?P<perl>[dswDSW])"
+    r"|\\(?P<unicode>[pP])(?:\{(?P<caret>\^?)(?P<name>[^}]*)\}|(?P<letter>.))"
+)
+# [:alpha:] or [:^alpha:]
+_POSIX_SET: Final = re.compile(r"\[:(?P<caret>\^?)(?P<name>.*?):\]", re.DOTALL)
+# A dash before the closing bracket is a literal.
 _RANGE_DASH: Final = re.compile(r"-(?=[^\]])")
+# \0, \101, \x41 or \x{41}. A lone \1 to \7 would be a backreference, which Go rejects.
 _NUMBERED: Final = re.compile(
-    r"\\(?:(0[0-7]{0,2}|[1-7][0-7]{1,2})|x([0-9A-Fa-f]{2})|x\{([0-9A-Fa-f]+)\})"
+    r"\\(?:(?P<octal>0[0-7]{0,2}|[1-7][0-7]{1,2})"
+    r"|x(?P<byte>[0-9A-Fa-f]{2})|x\{(?P<braced>[0-9A-Fa-f]+)\})"
 )
 
 
@@ -132,13 +147,15 @@ def parse(pattern: str) -> Node:
 def _copies(node: Node) -> int:
     """Return the highest product of nested repetition counts."""
     if isinstance(node, Group):
-        return max((_copies(each) for branch in node.branches for each in branch), default=1)
-    if isinstance(node, Repeat) and node.most != 0:
+        return max((_copies(item) for branch in node.branches for item in branch), default=1)
+    if isinstance(node, Repeat) and node.most != 0:  # the body of x{0} is never used
         return max(1, node.least, node.most or 0) * _copies(node.body)
     return 1
 
 
 class _Parser:
+    """A recursive-descent parser for one pattern."""
+
     def __init__(self, pattern: str) -> None:
         self._pattern = pattern
         self._at = 0
@@ -149,10 +166,11 @@ class _Parser:
         if depth > NESTING_MAX:
             raise PatternError(f"its groups are nested more than {NESTING_MAX} deep")
         branches: list[list[Node]] = [[]]
-        while not (self._skip(")") if depth else self._at == len(self._pattern)):
+        while not self._skip_group_end(depth):
             if self._skip("|"):
                 branches.append([])
             elif found := self._consume(_REPETITION):
+                # As in Go, a repetition may neither start a branch nor follow another, as in a**.
                 if not branches[-1] or self._consume(_REPETITION):
                     raise PatternError("a repetition has nothing to repeat")
                 branches[-1].append(_repeat(branches[-1].pop(), found))
@@ -160,27 +178,35 @@ class _Parser:
                 branches[-1] += self._items(depth)
         return Group(branches)
 
+    def _skip_group_end(self, depth: int) -> bool:
+        """Read the end of a group if it comes next. The outermost group has no parenthesis."""
+        if depth == 0:
+            return self._at == len(self._pattern)
+        return self._skip(")")
+
     def _items(self, depth: int) -> list[Node]:
         """Read one element. Flags yield no node, and quoted text yields one for each character."""
         outer = self._flags
         if found := self._consume(_FLAGS):
-            self._flags = outer.union(found[1]).difference(found[2] or "")
-            if found[3] == ")":
+            self._flags = outer.union(found["on"]).difference(found["off"] or "")
+            if found["end"] == ")":
                 return []
         if found or self._consume(_OPENING):
             group = self.group(depth + 1)
-            self._flags = outer
+            self._flags = outer  # flags end with the group in which they were set
             return [group]
         if found := self._consume(_QUOTED):
-            return [self._set(each * 2) for each in found[1]]
+            return [self._literal(character) for character in found["text"]]
         return [self._atom()]
 
     def _atom(self) -> Node:
+        """Read an anchor, or anything that matches one character."""
         if self._skip("(") or self._skip(")"):
             raise PatternError("a parenthesis is unmatched or begins an unknown kind of group")
         if found := self._consume(_ANCHOR):
-            return (_LINE_ANCHORS if "m" in self._flags else _TEXT_ANCHORS)[found[0]]
-        if self._skip("."):
+            anchors = _LINE_ANCHORS if "m" in self._flags else _TEXT_ANCHORS
+            return anchors[found.group()]
+        if self._skip("."):  # anything but a line feed; with the flag s, anything at all
             return Characters("" if "s" in self._flags else "\n\n", is_negated=True)
         if self._skip("["):
             is_negated = self._skip("^")
@@ -188,13 +214,14 @@ class _Parser:
             while not self._skip("]"):
                 parts.append(self._bracket_part())
             return Characters(parts=tuple(parts), is_negated=is_negated)
-        return self._named_set() or self._set(self._character() * 2)
+        return self._named_set() or self._literal(self._character())
 
     def _bracket_part(self) -> Characters:
+        """Read one class, character or range between square brackets."""
         if found := self._consume(_POSIX_SET):
-            if found[2] not in _POSIX:
+            if found["name"] not in _POSIX:
                 raise PatternError("a character class is unknown")
-            return self._set(_POSIX[found[2]], is_negated=bool(found[1]))
+            return self._set(_POSIX[found["name"]], is_negated=bool(found["caret"]))
         if named := self._named_set():
             return named
         first = self._character()
@@ -204,21 +231,26 @@ class _Parser:
         return self._set(first + last)
 
     def _named_set(self) -> Characters | None:
+        """Read a Perl class or a Unicode category, if one comes next."""
         found = self._consume(_NAMED_SET)
         if found is None:
             return None
-        if found[1]:
-            return self._set(_PERL[found[1].lower()], is_negated=found[1].isupper())
-        name = found[4] or found[5] or ""
+        if letter := found["perl"]:
+            return self._set(_PERL[letter.lower()], is_negated=letter.isupper())
+        name = found["name"] or found["letter"] or ""
         if not _CATEGORY.fullmatch(name):
             raise PatternError("only the short names of Unicode categories are known, no scripts")
-        is_negated = (found[2] == "P") != bool(found[3])
+        is_negated = (found["unicode"] == "P") != bool(found["caret"])  # two negations cancel
+        # "Any" becomes the empty prefix, which every category has.
         return attrs.evolve(self._set("", is_negated=is_negated), category=name.removeprefix("Any"))
 
     def _character(self) -> str:
         """Read one literal character, which may be escaped."""
         if found := self._consume(_NUMBERED):
-            code = int(found[1], 8) if found[1] else int(found[2] or found[3], 16)
+            if found["octal"]:
+                code = int(found["octal"], 8)
+            else:
+                code = int(found["byte"] or found["braced"], 16)
             if code > sys.maxunicode:
                 raise PatternError("a character code is too high")
             return chr(code)
@@ -227,21 +259,31 @@ class _Parser:
             raise PatternError("it ends inside a group, a class or an escape")
         character = self._pattern[self._at]
         self._at += 1
-        if not is_escaped or (character.isascii() and not character.isalnum()):
+        if not is_escaped:
+            return character
+        # As in Go, escaped ASCII punctuation stands for itself, and any other escape must be known.
+        if character.isascii() and not character.isalnum():
             return character
         if character not in _CONTROLS:
             raise PatternError("an escape sequence is unknown")
         return _CONTROLS[character]
 
+    def _literal(self, character: str) -> Characters:
+        """Return the set of one character, which is the range from it to itself."""
+        return self._set(character + character)
+
     def _set(self, ranges: str, *, is_negated: bool = False) -> Characters:
         return Characters(ranges, is_negated=is_negated, ignores_case="i" in self._flags)
 
     def _skip(self, character: str) -> bool:
+        """Read a character if it comes next, and return whether it did."""
         is_there = self._pattern.startswith(character, self._at)
-        self._at += is_there
+        if is_there:
+            self._at += 1
         return is_there
 
     def _consume(self, token: re.Pattern[str]) -> re.Match[str] | None:
+        """Read a token if it comes next, and return its match."""
         found = token.match(self._pattern, self._at)
         if found:
             self._at = found.end()
@@ -249,13 +291,12 @@ class _Parser:
 
 
 def _repeat(body: Node, found: re.Match[str]) -> Repeat:
-    """Build a repetition. Greediness is ignored, because it cannot change whether a text
-    matches.
-    """
-    if found[1]:
-        return Repeat(body, *_OPERATORS[found[1]])
-    least = int(found[2])
-    most = None if found[3] == "," else int(found[4] or least)
+    """Build a repetition. Laziness is ignored, since it cannot change whether a text matches."""
+    if found["operator"]:
+        return Repeat(body, *_OPERATORS[found["operator"]])
+    least = int(found["least"])
+    is_unlimited = found["upper"] == ","
+    most = None if is_unlimited else int(found["most"] or least)
     if most is not None and most < least:
         raise PatternError("the counts of a repetition are reversed")
     return Repeat(body, least, most)

@@ -21,6 +21,7 @@ from trio_gossip.services._serf.pattern_syntax import (
     Group,
     Node,
     PatternError,
+    Repeat,
     parse,
 )
 
@@ -34,6 +35,9 @@ _RARE_CASES: Final = (
     "\u1e9b\u1e9e\u1fbe\u2126\u212a\u212b"
 )
 """Case variants, such as the Kelvin sign, that ``lower`` and ``upper`` never return."""
+
+_MATCH: Final = 0
+"""The number of the final state."""
 
 
 class Budget:
@@ -61,12 +65,16 @@ def matches(pattern: str, text: str, budget: Budget) -> bool:
 
 @attrs.define
 class _State:
+    """A state of the automaton. In its masks, bit n stands for the position before character n."""
+
     following: list[int]
+    """The numbers of the states that this one leads to."""
     allowed: int = -1
-    """Bit mask of the text positions at which this state can be passed."""
+    """Bit mask of the text positions at which this state can be passed. -1 has all bits set."""
     width: int = 0
     """Number of characters that passing this state consumes."""
     reached: int = 0
+    """Bit mask of the text positions at which this state has been visited."""
 
 
 class _Automaton:
@@ -78,28 +86,32 @@ class _Automaton:
         self._states = [_State([])]
         self._masks: dict[Characters | Anchor, int] = {}
         self._positions: dict[str, int] = {}
+        """The bit mask of the positions of each character of the text."""
         for at, character in enumerate(text):
             self._positions[character] = self._positions.get(character, 0) | 1 << at
         self._cases: dict[str, set[str]] = {}
 
     def search(self, tree: Node) -> bool:
         """Return whether the final state can be reached from any position."""
-        start = self._build(tree, 0)
-        pending = {start: (2 << len(self._text)) - 1}
+        start = self._build(tree, _MATCH)
+        # A match may begin at any position, including the one after the last character.
+        everywhere = (1 << (len(self._text) + 1)) - 1
+        pending = {start: everywhere}  # the positions at which each state has yet to be visited
         # The highest number comes first: a loop then finishes before the states behind it run.
+        # The heap yields its lowest entry, so it holds the numbers negated.
         order = [-start]
-        while order and 0 not in pending:
+        while order and _MATCH not in pending:
             number = -heapq.heappop(order)
             state = self._states[number]
             self._budget.spend(len(state.following))
-            fresh = pending.pop(number) & ~state.reached
+            fresh = pending.pop(number) & ~state.reached  # no position twice, so that loops end
             state.reached |= fresh
             if passed := (fresh & state.allowed) << state.width:
                 for following in state.following:
                     if following not in pending:
                         heapq.heappush(order, -following)
                     pending[following] = pending.get(following, 0) | passed
-        return 0 in pending
+        return _MATCH in pending
 
     def _add(self, state: _State) -> int:
         self._budget.spend(1 + len(state.following))
@@ -109,28 +121,38 @@ class _Automaton:
     def _build(self, node: Node, following: int) -> int:
         """Add the states of a node that lead to ``following``, and return the first of them."""
         if isinstance(node, Characters | Anchor):
-            return self._add(_State([following], self._mask(node), isinstance(node, Characters)))
+            width = 1 if isinstance(node, Characters) else 0
+            return self._add(_State([following], self._mask(node), width))
         if isinstance(node, Group):
             starts: list[int] = []
             for branch in node.branches:
                 start = following
-                for each in reversed(branch):
-                    start = self._build(each, start)
+                for item in reversed(branch):
+                    start = self._build(item, start)
                 starts.append(start)
             return self._add(_State(starts))
+        return self._build_repeat(node, following)
+
+    def _build_repeat(self, node: Repeat, following: int) -> int:
+        """Add the optional copies of a repeated body, and then the required ones before them."""
         start = following
         required = node.least
         if node.most is None:
             loop = self._add(_State([following]))
             body = self._build(node.body, loop)
             self._states[loop].following.append(body)
-            start, required = (body, required - 1) if required else (loop, 0)
+            if required:  # entering the loop at its body provides one of the required copies
+                start = body
+                required -= 1
+            else:
+                start = loop
         else:
             for _ in range(node.most - node.least):
-                start = self._add(_State([self._build(node.body, start), following]))
+                body = self._build(node.body, start)
+                start = self._add(_State([body, following]))  # one more copy, or none at all
         for _ in range(required):
             start = self._build(node.body, start)
-        self._budget.spend()
+        self._budget.spend()  # x{0} adds no state, but must not be free
         return start
 
     def _mask(self, node: Characters | Anchor) -> int:
@@ -143,18 +165,22 @@ class _Automaton:
                 pairs = enumerate(pairwise(["", *self._text, ""]))
                 self._masks[node] = sum(1 << at for at, pair in pairs if node.holds(*pair))
             else:
-                found = self._positions.items()
-                self._masks[node] = sum(mask for each, mask in found if self._has(node, each))
+                self._masks[node] = sum(
+                    mask
+                    for character, mask in self._positions.items()
+                    if self._has(node, character)
+                )
         return self._masks[node]
 
     def _has(self, node: Characters, character: str) -> bool:
+        """Return whether a set contains a character, in any case if the set ignores case."""
         self._budget.spend()
         if node.parts:
             return any(self._has(part, character) for part in node.parts) != node.is_negated
         if node.ignores_case and character not in self._cases:
             self._cases[character] = _cases(character)
         cases = self._cases[character] if node.ignores_case else character
-        return any(_is_listed(node, each) for each in cases) != node.is_negated
+        return any(_is_listed(node, variant) for variant in cases) != node.is_negated
 
 
 def _is_listed(node: Characters, character: str) -> bool:
@@ -169,5 +195,7 @@ def _cases(character: str) -> set[str]:
     folded = character.casefold()
     related = (character, character.lower(), character.title(), folded, folded.upper())
     return {
-        each for each in (*related, *_RARE_CASES) if len(each) == 1 and each.casefold() == folded
+        variant
+        for variant in (*related, *_RARE_CASES)
+        if len(variant) == 1 and variant.casefold() == folded
     }

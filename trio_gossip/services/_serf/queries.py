@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import attrs
 
@@ -64,10 +64,18 @@ RELAY_TARGETS: Final = 16
 responses would arrive together.
 """
 
-ALIVE, LEFT, FAILED = 1, 3, 4
+# Serf's codes for the status of a member.
+ALIVE: Final = 1
+LEFT: Final = 3
+FAILED: Final = 4
+
 _VERSIONS: Final = (
-    *("ProtocolMin", "ProtocolMax", "ProtocolCur"),
-    *("DelegateMin", "DelegateMax", "DelegateCur"),
+    "ProtocolMin",
+    "ProtocolMax",
+    "ProtocolCur",
+    "DelegateMin",
+    "DelegateMax",
+    "DelegateCur",
 )
 _STATUS: Final = {MemberState.LEFT: LEFT, MemberState.FAILED: FAILED}
 
@@ -96,9 +104,22 @@ class Reply:
     payload: bytes = attrs.field(repr=False)
 
 
+class _QueryId(NamedTuple):
+    """The Lamport time and the random number by which a response names its query."""
+
+    time: int
+    number: int
+
+
 @attrs.define(eq=False)
 class _PendingQuery:
-    """A local query that waits for responses. A long list of targets splits it into parts."""
+    """A local query that waits for responses. A long list of targets splits it into parts.
+
+    Attributes:
+        unacked: The targets that have not acknowledged the query.
+        waiting: The targets that have not responded.
+        parts: The ID of each part.
+    """
 
     command: Ask
     done: Callable[[], None]
@@ -106,7 +127,7 @@ class _PendingQuery:
     until: float
     unacked: set[str]
     waiting: set[str]
-    numbers: list[tuple[int, int]] = attrs.field(factory=list[tuple[int, int]])
+    parts: list[_QueryId] = attrs.field(factory=list[_QueryId])
 
 
 QueryHandler = Callable[[Query], None]
@@ -123,9 +144,10 @@ class Queries:
 
     def __init__(self, clock: Clock, on_query: QueryHandler) -> None:
         self._clock = clock
-        self._seen = SeenBuffer(clock)
+        self._host: Host  # set by `attach`
+        self._seen: SeenBuffer[int] = SeenBuffer(clock)
         self._on_query = on_query
-        self._pending: dict[tuple[int, int], _PendingQuery] = {}
+        self._pending: dict[_QueryId, _PendingQuery] = {}
         self.internal: dict[str, Callable[[Query], bytes | None]] = {"conflict": self._conflict}
         """Handlers of Serf's internal queries, by query name without the prefix."""
 
@@ -142,20 +164,25 @@ class Queries:
             LocalProtocolError: The query is too long, or too many queries are pending.
         """
         host = self._host
-        members = set(command.members)
         pending = _PendingQuery(
-            command, done, token, host.now + command.seconds, members, members.copy()
+            command,
+            done,
+            token,
+            until=host.now + command.seconds,
+            unacked=set(command.members),
+            waiting=set(command.members),
         )
         queries = self._split(command, command.members)
         if len(self._pending) + len(queries) > QUERIES_MAX:
             raise LocalProtocolError(f"{QUERIES_MAX} queries are already pending")
         for make in queries:
             query = make(self._clock.tick())
-            number = query.time, query.number
-            self._seen.is_new(*number, 0)
-            self._pending[number] = pending
-            pending.numbers.append(number)
-            host.tell(("query", *number), write_query(query), is_ours=True)
+            # This member handles its own query below, and ignores the copies that gossip returns.
+            self._seen.remember(query.time, query.number, 0)
+            part = _QueryId(query.time, query.number)
+            self._pending[part] = pending
+            pending.parts.append(part)
+            host.tell(("query", query.time, query.number), write_query(query), is_ours=True)
             if filters.selects(query.filters, host.name, {}):
                 self._answer(query)
 
@@ -180,6 +207,7 @@ class Queries:
             name=command.name,
             payload=command.payload,
         )
+        # The time is not known yet, so measure with one that has the longest encoding.
         size = len(write_query(make(2**62)))
         if size <= min(QUERY_BYTES_MAX, host.room):
             return [make]
@@ -197,24 +225,25 @@ class Queries:
                 self._forget(pending)
 
     def _forget(self, pending: _PendingQuery) -> None:
-        for number in pending.numbers:
-            del self._pending[number]
+        for part in pending.parts:
+            del self._pending[part]
 
     def handle_response(self, response: Response) -> None:
-        """Handle a response or an ack. Copies that arrive through relays are delivered only
-        once.
-        """
-        pending = self._pending.get((response.time, response.number))
-        member = response.member
-        if pending is None or member not in (
-            pending.unacked if response.is_ack else pending.waiting
-        ):
+        """Handle a response or an ack. Of the copies that relays bring, only the first counts."""
+        pending = self._pending.get(_QueryId(response.time, response.number))
+        if pending is None:  # the query has ended
             self._host.bump("serf_answer_unexpected")
-        elif response.is_ack:
-            pending.unacked.discard(member)
+            return
+        member = response.member
+        expected = pending.unacked if response.is_ack else pending.waiting
+        if member not in expected:  # a further copy, or a member that was not asked
+            self._host.bump("serf_answer_unexpected")
+            return
+
+        expected.discard(member)
+        if response.is_ack:
             pending.command.heard(member, None)
         else:
-            pending.waiting.discard(member)
             pending.command.heard(member, response.payload)
             if not pending.waiting:
                 self._end(pending)
@@ -231,7 +260,7 @@ class Queries:
     def expire(self) -> None:
         """End the queries that have timed out."""
         now = self._host.now + MOMENT
-        # ordered, to keep simulations deterministic
+        # A query is listed once for each part. A set would make simulations non-deterministic.
         for pending in dict.fromkeys(self._pending.values()):
             if pending.until <= now:
                 self._end(pending)
@@ -243,7 +272,7 @@ class Queries:
         if not self._clock.witness(query.time):
             self._host.bump("serf_time")
             return False
-        if not self._seen.is_new(query.time, query.number, 0):
+        if not self._seen.remember(query.time, query.number, 0):
             return False
         me = self._host.find(self._host.name)
         try:
@@ -258,14 +287,18 @@ class Queries:
         return not query.flags & NO_BROADCAST
 
     def _answer(self, query: Query) -> None:
+        """Acknowledge a query that selects this member, and pass it to its handler."""
         if query.flags & ACK:
             self._respond(query, b"", is_ack=True)
         if not query.name.startswith(INTERNAL):
             self._on_query(query)
             return
-        answer = self.internal.get(query.name.removeprefix(INTERNAL))
-        payload = None if answer is None else answer(query)
-        if payload is not None and self._respond(query, payload) > QUERY_BYTES_MAX:
+        handler = self.internal.get(query.name.removeprefix(INTERNAL))
+        payload = None if handler is None else handler(query)
+        if payload is None:
+            return
+        size = self._respond(query, payload)
+        if size > QUERY_BYTES_MAX:
             self._host.bump("serf_answer_too_long")
 
     def reply(self, reply: Reply) -> None:
@@ -289,7 +322,7 @@ class Queries:
             return len(data)
         if query.source == host.name:
             self.handle_response(response)
-        elif self._send(query.address, data):
+        elif self._send(query.address, data):  # relays must not reach a stranger either
             self._send_via_relays(query, data)
         return len(data)
 
@@ -298,7 +331,9 @@ class Queries:
         host = self._host
         relays = min(query.relays, RELAY_FACTOR_MAX)
         relayed = write_relayed(query.address, query.source, data) if relays else b""
-        others = [each for each in host.members() if each.name not in (host.name, query.source)]
+        others = [
+            member for member in host.members() if member.name not in (host.name, query.source)
+        ]
         if relays <= len(others) and len(relayed) <= QUERY_BYTES_MAX:
             for member in host.rng.sample(others, relays):
                 self._send(member.address, relayed)

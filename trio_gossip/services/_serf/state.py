@@ -35,7 +35,9 @@ EVENTS_MAX: Final = 1024
 malformed.
 """
 
-MEMBERS, EVENTS, QUERIES = "LTime", "EventLTime", "QueryLTime"
+MEMBERS: Final = "LTime"
+EVENTS: Final = "EventLTime"
+QUERIES: Final = "QueryLTime"
 CLOCKS: Final = (MEMBERS, EVENTS, QUERIES)
 """The clocks' field names on the wire."""
 
@@ -53,7 +55,10 @@ class ClockTime:
 
 
 StateItem: TypeAlias = Intent | UserEvent | ClockTime | None
-"""One item of a peer's state. None stands for an item that was read but needs no action."""
+"""One item of a peer's state. None stands for an item that needs no action.
+
+It is yielded all the same, so that reading it counts towards the slice of a turn.
+"""
 
 
 def write_state(
@@ -77,30 +82,30 @@ def read_state_untrusted(data: bytes) -> Iterator[StateItem]:
     """
     reader = _StateReader(data)
     try:
-        for _ in range(reader.read_value(reader.unpacker.read_map_header)):
-            name = reader.read_value(reader.unpacker.unpack)
-            clock = _CLOCKS.get(name) if type(name) is bytes else fields.reject()
+        for _ in range(reader.field_count()):
+            name = reader.value()
+            if type(name) is not bytes:
+                fields.reject()
+            clock = _CLOCKS.get(name)
             if clock is not None:
-                yield ClockTime(
-                    clock, time_of({b"LTime": reader.read_value(reader.unpacker.unpack)})
-                )
+                yield ClockTime(clock, time_of({b"LTime": reader.value()}))
             elif name == b"StatusLTimes":
-                for _ in range(reader.count(reader.unpacker.read_map_header)):
-                    member = reader.read_value(reader.unpacker.unpack)
-                    time = reader.read_value(reader.unpacker.unpack)
+                for _ in range(reader.map_length()):
+                    member = reader.value()
+                    time = reader.value()
                     yield intent_of({b"Node": member, b"LTime": time})
             elif name == b"Events":
-                for _ in range(reader.count(reader.unpacker.read_array_header)):
+                for _ in range(reader.array_length()):
                     yield from _events(reader)
             elif name == b"LeftMembers":  # skipped: the membership table has this information
-                for _ in range(reader.count(reader.unpacker.read_array_header)):
-                    reader.read_value(reader.unpacker.unpack)
+                for _ in range(reader.array_length()):
+                    reader.value()
                     yield None
             else:
-                reader.read_value(reader.unpacker.skip)
-    except (ValueError, UnpackException) as error:
-        if isinstance(error, DecodeError):
-            raise
+                reader.skip()
+    except DecodeError:  # it is a ValueError, but already has its reason
+        raise
+    except (ValueError, UnpackException):
         raise DecodeError("msgpack") from None
 
 
@@ -108,17 +113,17 @@ def _events(reader: _StateReader) -> Iterator[UserEvent | None]:
     """Yield the events of one Lamport time, or a single None if there are no events."""
     events: list[object] = []
     found: RawMap = {}
-    for _ in range(reader.count(reader.unpacker.read_map_header)):
-        name = reader.read_value(reader.unpacker.unpack)
+    for _ in range(reader.map_length()):
+        name = reader.value()
         if name == b"Events":
-            count = reader.count(reader.unpacker.read_array_header)
+            count = reader.array_length()
             if count > EVENTS_MAX:
                 fields.reject()
-            events = [reader.read_value(reader.unpacker.unpack) for _ in range(count)]
+            events = [reader.value() for _ in range(count)]
         elif name == b"LTime":
-            found[b"LTime"] = reader.read_value(reader.unpacker.unpack)
+            found[b"LTime"] = reader.value()
         else:
-            reader.read_value(reader.unpacker.skip)
+            reader.skip()
     if not events:
         yield None
     for event in events:
@@ -129,13 +134,33 @@ class _StateReader:
     """A MessagePack reader that feeds its unpacker one chunk at a time."""
 
     def __init__(self, data: bytes) -> None:
-        self.unpacker = unpacker(2 * CHUNK_BYTES)
+        self._unpacker = unpacker(2 * CHUNK_BYTES)
         if data[:1] != bytes((STATE,)):
             raise DecodeError("type")
         self._data = data
         self._at = 1
 
-    def read_value(self, read: Callable[[], Value]) -> Value:
+    def value(self) -> object:
+        """Read one whole value."""
+        return self._read(self._unpacker.unpack)
+
+    def skip(self) -> None:
+        """Pass over one whole value."""
+        self._read(self._unpacker.skip)
+
+    def field_count(self) -> int:
+        """Read the header of the state's outermost map, which may not be nil."""
+        return self._read(self._unpacker.read_map_header)
+
+    def map_length(self) -> int:
+        """Read the header of a map, and return the number of its entries."""
+        return self._length(self._unpacker.read_map_header)
+
+    def array_length(self) -> int:
+        """Read the header of an array, and return the number of its items."""
+        return self._length(self._unpacker.read_array_header)
+
+    def _read(self, read: Callable[[], Value]) -> Value:
         """Return the result of ``read``, feeding the unpacker more chunks as needed."""
         while True:
             try:
@@ -145,13 +170,15 @@ class _StateReader:
                 self._at += len(chunk)
                 if not chunk:
                     raise DecodeError("size") from None
-                self.unpacker.feed(chunk)
+                self._unpacker.feed(chunk)
 
-    def count(self, read: Callable[[], int]) -> int:
+    def _length(self, read: Callable[[], int]) -> int:
         """Read an array or map header, and return its length. Nil counts as empty."""
         try:
-            return self.read_value(read)
+            return self._read(read)
         except DecodeError:
             raise
-        except ValueError:
-            return 0 if self.read_value(self.unpacker.unpack) is None else fields.reject()
+        except ValueError:  # no such header comes next
+            if self.value() is not None:
+                fields.reject()
+            return 0

@@ -16,6 +16,7 @@ from trio_gossip.codec._memberlist.fields import RawMap
 if TYPE_CHECKING:
     from trio_gossip._model.addresses import Address
 
+# The type bytes, in the order in which Serf numbers them.
 (LEAVE, JOIN, STATE, EVENT, QUERY, RESPONSE, CONFLICT, KEY_REQUEST, KEY_RESPONSE, RELAY) = range(10)
 
 MESSAGE_BYTES_MAX: Final = 9 * 1024
@@ -43,10 +44,11 @@ EVENT_BYTES_MAX: Final = 512
 TIMEOUT_MAX: Final = 3600.0
 """Maximum seconds for which another member's query can be answered."""
 
-ACK, NO_BROADCAST = 1, 2
-"""Flags. ``ACK`` marks a query that requests an ack, and the ack itself. ``NO_BROADCAST`` marks a
-query that is not gossiped further.
-"""
+ACK: Final = 1
+"""The flag of a query that requests an ack, and of the ack itself."""
+
+NO_BROADCAST: Final = 2
+"""The flag of a query that is not gossiped further."""
 
 
 @attrs.frozen
@@ -218,29 +220,29 @@ def event_of(found: RawMap) -> UserEvent:
 
 def _query_of(found: RawMap) -> Query:
     filters = cast("list[object]", found.get(b"Filters") or [])
-    if type(filters) is not list or not all(type(each) is bytes for each in filters):
+    if type(filters) is not list or not all(type(item) is bytes for item in filters):
         fields.reject()
     return Query(
-        time_of(found),
-        fields.number(found, b"ID"),
-        fields.address(found, b"Addr", b"Port"),
-        fields.text(found, b"SourceNode"),
-        cast("tuple[bytes, ...]", tuple(filters)),
-        fields.number(found, b"Flags"),
-        fields.number(found, b"RelayFactor", 255),
-        min(fields.number(found, b"Timeout", TIME_MAX) / 1e9, TIMEOUT_MAX),
-        fields.text(found, b"Name", TEXT_BYTES_MAX),
-        fields.data(found, b"Payload"),
+        time=time_of(found),
+        number=fields.number(found, b"ID"),
+        address=fields.address(found, b"Addr", b"Port"),
+        source=fields.text(found, b"SourceNode"),
+        filters=cast("tuple[bytes, ...]", tuple(filters)),
+        flags=fields.number(found, b"Flags"),
+        relays=fields.number(found, b"RelayFactor", 255),
+        timeout=min(fields.number(found, b"Timeout", TIME_MAX) / 1e9, TIMEOUT_MAX),  # nanoseconds
+        name=fields.text(found, b"Name", TEXT_BYTES_MAX),
+        payload=fields.data(found, b"Payload"),
     )
 
 
 def _response_of(found: RawMap) -> Response:
     return Response(
-        time_of(found),
-        fields.number(found, b"ID"),
-        fields.member(found, b"From"),
-        bool(fields.number(found, b"Flags") & ACK),
-        fields.data(found, b"Payload"),
+        time=time_of(found),
+        number=fields.number(found, b"ID"),
+        member=fields.member(found, b"From"),
+        is_ack=bool(fields.number(found, b"Flags") & ACK),
+        payload=fields.data(found, b"Payload"),
     )
 
 
