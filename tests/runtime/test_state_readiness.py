@@ -9,7 +9,7 @@ from tests.tiers import first_quick
 from trio_gossip import JoinError
 from trio_gossip._runtime.readiness import Hold
 from trio_gossip.services._state import catch_up, service
-from trio_gossip.services._state.status import Status, encode_status, parse_status_untrusted
+from trio_gossip.services._state.status import PeerStatus, encode_status, parse_status_untrusted
 from trio_gossip.services.base import RequestRefusedError
 
 
@@ -57,7 +57,7 @@ def as_older_build(member, monkeypatch):
 
     monkeypatch.setattr(state, "answer_untrusted", refuse_status)
     monkeypatch.setattr(
-        state, "state", lambda: encode_status(Status(state.catch_up.status().empty))
+        state, "state", lambda: encode_status(PeerStatus(state.catch_up.status().empty))
     )
 
 
@@ -250,7 +250,7 @@ async def test_a_peer_that_never_finishes_fetching_is_not_waited_for_for_ever(
     gossip_network, monkeypatch
 ):
     async with gossip_network.clusters("a") as (a,):
-        status = encode_status(Status(phase=catch_up.Phase.FETCHING, age=100))
+        status = encode_status(PeerStatus(phase=catch_up.CatchUpPhase.FETCHING, age=100))
         monkeypatch.setattr(a._driver.state, "state", lambda: status)
         async with gossip_network.cluster("new", join="a") as new:
             assert not new.is_ready
@@ -329,10 +329,12 @@ async def test_a_crowd_that_joins_one_seed_without_state_makes_no_request(gossip
 
 
 def test_a_status_keeps_the_empty_scopes_in_the_bits_that_older_builds_read():
-    status = Status(frozenset({service.Scope.SHARED}), catch_up.Phase.BEHIND, True, False, 2.5, 7)
+    status = PeerStatus(
+        frozenset({service.Scope.SHARED}), catch_up.CatchUpPhase.BEHIND, True, False, 2.5, 7
+    )
     assert encode_status(status).hex() == "0000000700001a32"
     assert parse_status_untrusted(encode_status(status)) == status
-    unread = Status(phase=catch_up.Phase.FETCHING, is_unread=True)
+    unread = PeerStatus(phase=catch_up.CatchUpPhase.FETCHING, is_unread=True)
     assert encode_status(unread).hex() == "000000000000008c"
     assert parse_status_untrusted(encode_status(unread)) == unread
-    assert parse_status_untrusted(bytes.fromhex("ffffffffffffff1e")) == Status(status.empty)
+    assert parse_status_untrusted(bytes.fromhex("ffffffffffffff1e")) == PeerStatus(status.empty)

@@ -17,7 +17,8 @@ from tests.runtime.store.test_file import SPOILED, contents, opened, write
 from trio_gossip import ConfigError, open_member, start_member
 from trio_gossip._runtime.store import backup, location, writer
 from trio_gossip._runtime.store.file import StoreFile
-from trio_gossip._runtime.store.location import Location, LockedError
+from trio_gossip._runtime.store.location import Location
+from trio_gossip._runtime.store.locks import LockedError
 
 OPTIONS = {"bind": "127.0.0.1:0", "cluster": "shop", "leave_linger": 0}
 

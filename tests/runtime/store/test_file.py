@@ -12,7 +12,8 @@ import pytest
 from trio_gossip._runtime.store import file as file_module
 from trio_gossip._runtime.store import location, table
 from trio_gossip._runtime.store.file import StoreFile
-from trio_gossip._runtime.store.location import Location, LockedError, UnusableError
+from trio_gossip._runtime.store.location import Location, UnusableError
+from trio_gossip._runtime.store.locks import LockedError
 from trio_gossip._runtime.store.table import Backlog, Batch, Table
 
 

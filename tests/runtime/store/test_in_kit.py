@@ -11,7 +11,7 @@ from tests.runtime.test_state_handover import stop
 from tests.runtime.test_state_readiness import counter, fill, watch_holds
 from trio_gossip import ConfigError, open_member
 from trio_gossip._runtime.store import keeper, shared_keys
-from trio_gossip._runtime.store.location import LockedError
+from trio_gossip._runtime.store.locks import LockedError
 from trio_gossip._runtime.store.writer import WriterTask
 from trio_gossip.testing import AsyncioNetwork
 

@@ -11,8 +11,9 @@ import pytest
 
 from tests.cli.processes import run_python
 from tests.runtime.store.test_file import contents, opened, read_all, write
-from trio_gossip._runtime.store import location
-from trio_gossip._runtime.store.location import Location, LockedError
+from trio_gossip._runtime.store import location, locks
+from trio_gossip._runtime.store.location import Location
+from trio_gossip._runtime.store.locks import LockedError
 
 
 @pytest.fixture
@@ -76,7 +77,7 @@ def test_a_file_system_without_flock_still_has_a_store(path, monkeypatch):
 def test_a_copy_of_the_descriptor_does_not_prolong_the_lock(path):
     """A child that C code forks runs no hook, and keeps such a copy."""
     with Location(path).connect(is_writing=True):
-        copy = os.dup(location._transactions.descriptor)
+        copy = os.dup(locks.transactions.descriptor)
     with os.fdopen(copy), held(path, fcntl.LOCK_EX):
         pass
 
@@ -84,9 +85,9 @@ def test_a_copy_of_the_descriptor_does_not_prolong_the_lock(path):
 ORPHAN = """
 import os, sys
 from tests.runtime.store.test_file import opened, write
-from trio_gossip._runtime.store import location
-location.FORK_SECONDS, location.BUSY_SECONDS = 0, 10
-with location._transactions.lock, location._locked(sys.argv[1] + "-lock", is_writing=True):
+from trio_gossip._runtime.store import location, locks
+locks.FORK_SECONDS, location.BUSY_SECONDS = 0, 10
+with locks.transactions.lock, locks.hold_lock_file(sys.argv[1] + "-lock", 10, is_writing=True):
     if not os.fork():
         print(write(opened(sys.argv[1]), "max", k=b"2"), flush=True)
     os._exit(0)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from contextlib import nullcontext, suppress
 from itertools import chain
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 import trio
 
@@ -16,7 +16,7 @@ from trio_gossip._runtime.readiness import Hold
 from trio_gossip.codec._services import STATE_SERVICE
 from trio_gossip.services._state.commands import StateAsk, StateHandOver
 from trio_gossip.services._state.records import Scope
-from trio_gossip.services._state.status import Phase, Status
+from trio_gossip.services._state.status import CatchUpPhase, PeerStatus
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -42,6 +42,9 @@ NEXT_PEER_SECONDS: Final = 0.25
 RETRY_SECONDS: Final = (0.02, 0.05, 0.1, 0.2, 0.4, 0.8)
 """Backoff between attempts to hand writes to one peer, which may not know this member yet."""
 
+_Heirs: TypeAlias = dict[str, PeerStatus | None]
+"""The members that a flush has tried, each with its status once it has confirmed the state."""
+
 
 async def hand_writes_to(
     host: Host,
@@ -58,20 +61,32 @@ async def hand_writes_to(
         limiter: Held during each attempt.
     """
     engine = host.engine
-    is_confirmed = False
     remaining = iter(pauses)
-    while (member := engine.member(name)) is not None and member.is_active:
-        if is_confirmed:
-            return True
+    while _is_active(host, name):
+        is_confirmed = False
         with suppress(LocalProtocolError):  # this member has ended, or has too many commands
             async with limiter or nullcontext():
-                command = engine.call_service, STATE_SERVICE, StateHandOver(name)
-                is_confirmed = bool(await host.command(*command))
-        if not is_confirmed:
-            if host.stopped or engine.is_leaving or (pause := next(remaining, None)) is None:
-                break
-            await trio.sleep(pause)
+                command = StateHandOver(name)
+                is_confirmed = bool(await host.command(engine.call_service, STATE_SERVICE, command))
+        if is_confirmed:
+            return _is_active(host, name)  # a member that has left meanwhile keeps nothing
+        if _has_left(host):
+            break
+        pause = next(remaining, None)
+        if pause is None:
+            break
+        await trio.sleep(pause)
     return False
+
+
+def _is_active(host: Host, name: str) -> bool:
+    member = host.engine.member(name)
+    return member is not None and member.is_active
+
+
+def _has_left(host: Host) -> bool:
+    """Return whether this member has stopped or announced its leave, so that retries are futile."""
+    return host.stopped or host.engine.is_leaving
 
 
 class DrainWrites:
@@ -97,9 +112,11 @@ class DrainWrites:
         draining.add_output("writes", self.count, self.flush)
 
     def _readiness_changed(self) -> None:
-        self._is_concluded &= Hold.LEAVING in self._readiness
+        if Hold.LEAVING not in self._readiness:  # the drain is over, and the next starts afresh
+            self._is_concluded = False
 
     def _count_writes(self) -> int:
+        """Return the number of this member's writes that may not have reached any peer."""
         driver = self._driver
         is_needed = self._state.wrote_recently(driver.engine.time) and has_peers(driver)
         return self._state.written - self._flushed if is_needed else 0
@@ -110,26 +127,35 @@ class DrainWrites:
         return use.records if has_peers(self._driver) else self._count_unstored()
 
     def _count_unstored(self) -> int:
+        """Return the number of shared values that no known store would keep."""
+        catch_up = self._state.catch_up
+        if catch_up.is_stored or catch_up.is_in_peer_store:
+            return 0
         use = self._state.replica(Scope.SHARED).slots.use
-        is_stored = self._state.catch_up.is_stored or self._state.catch_up.is_in_peer_store
-        return 0 if is_stored else use.records - use.deleted_records
+        return use.records - use.deleted_records
 
     def count(self) -> int:
         """Return the number of unconfirmed recent writes, or else of unconfirmed shared keys."""
-        return self._count_writes() or (0 if self._is_concluded else self._count_keys())
+        if writes := self._count_writes():
+            return writes
+        return 0 if self._is_concluded else self._count_keys()
 
     async def flush(self) -> None:
         """Deliver the writes made so far and the shared keys, or warn that no member keeps them."""
         if not (self._count_writes() or self._count_keys()):
             return
-        heirs: dict[str, Status | None] = {}
+        heirs: _Heirs = {}
         async with trio.open_nursery() as watching:
             watching.start_soon(self._cancel_at_silence, watching.cancel_scope, heirs)
             await self._hand_to_peers(heirs)
             watching.cancel_scope.cancel()
-        is_kept = any(each and (each.is_stored or not each.is_leaving) for each in heirs.values())
-        if not (is_kept or self._is_concluded) and self._count_unstored():
-            self._warn(is_sure=all(each or not self._is_active(it) for it, each in heirs.items()))
+        is_kept = any(map(_keeps_keys, heirs.values()))
+        if not is_kept and not self._is_concluded and self._count_unstored():
+            # A member that has not responded, but is still active, may have the keys and stay.
+            has_silent_peer = any(
+                status is None and _is_active(self._driver, name) for name, status in heirs.items()
+            )
+            self._warn(is_sure=not has_silent_peer)
         self._is_concluded = True
 
     def _warn(self, *, is_sure: bool) -> None:
@@ -143,77 +169,95 @@ class DrainWrites:
             self._count_unstored(),
         )
 
-    def _is_active(self, name: str) -> bool:
-        member = self._driver.engine.member(name)
-        return member is not None and member.is_active
-
-    async def _cancel_at_silence(
-        self, scope: trio.CancelScope, heirs: dict[str, Status | None]
-    ) -> None:
-        seen = -1
+    async def _cancel_at_silence(self, scope: trio.CancelScope, heirs: _Heirs) -> None:
+        """Have ``scope`` expire ``SILENCE_SECONDS`` after the last response or confirmation."""
+        last_progress = -1
         while True:
-            if (progress := self._state.responses + sum(map(bool, heirs.values()))) != seen:
-                seen = progress
+            confirmations = sum(status is not None for status in heirs.values())
+            progress = self._state.responses + confirmations
+            if progress != last_progress:
+                last_progress = progress
                 scope.deadline = trio.current_time() + SILENCE_SECONDS
             await self._progress.park()
 
-    async def _hand_to_peers(self, heirs: dict[str, Status | None]) -> None:
+    async def _hand_to_peers(self, heirs: _Heirs) -> None:
         """Try members until one that stays has confirmed, and record each one's last status."""
         driver = self._driver
-        written = self._state.written
+        written = self._state.written  # later writes may miss the handover
         running = 0
         ended = trio.Semaphore(0)
 
         async def hand_to(name: str) -> None:
             nonlocal running
-            status = heirs[name] = await self._hand_to(name)
+            status = await self._hand_to(name)
+            heirs[name] = status
             if status is not None:
                 self._flushed = written
                 if not status.is_leaving:
+                    # The state is safe. The other running handovers get a moment to add copies.
                     scope.deadline = min(scope.deadline, trio.current_time() + MORE_COPIES_SECONDS)
             running -= 1
             ended.release()
 
         async with trio.open_nursery() as nursery:
             scope = nursery.cancel_scope
+            # The scope has no deadline until a member that stays has confirmed.
             while scope.deadline == math.inf and len(heirs) < PEERS_MAX:
+                # Choose again each time, because a deploy adds members while this one drains.
                 names = choose_heirs(driver.engine.members(), driver.config.name)
                 untried = [name for name in names if name not in heirs]
-                if not (untried or running):
+                if not untried and not running:
                     break
-                for name in untried[: 1 if heirs else COPIES + 1]:
-                    heirs[name], running = None, running + 1
+                # Begin with the oldest members and the newest one, then add one at a time.
+                more = 1 if heirs else COPIES + 1
+                for name in untried[:more]:
+                    heirs[name] = None
+                    running += 1
                     nursery.start_soon(hand_to, name)
                 with trio.move_on_after(NEXT_PEER_SECONDS):
                     await ended.acquire()
 
-    async def _hand_to(self, name: str) -> Status | None:
-        """Hand the state to a member, and return its status at a time when it had all of it."""
-        driver = self._driver
+    async def _hand_to(self, name: str) -> PeerStatus | None:
+        """Hand the state to a member with retries. Return its status, or None after a failure."""
         pauses = iter(RETRY_SECONDS)
-        while self._is_active(name) and not (driver.stopped or driver.engine.is_leaving):
+        while _is_active(self._driver, name) and not _has_left(self._driver):
             responses = self._state.responses
-            status = await self._ask(name)
-            if status is not None and self._state.catch_up.is_same(status):
+            status = await self._try_handover(name)
+            if status is not None:
                 return status
-            if status is not None and await hand_writes_to(driver, name, ()):
-                # It may have begun to drain meanwhile.
-                status = status if status.phase is Phase.UNKNOWN else await self._ask(name)
-                if status is not None:
-                    return status
-            if self._state.responses != responses:  # a rate limit interrupts a large transfer
+            # A rate limit interrupts a large transfer, so progress restarts the backoff.
+            if self._state.responses != responses:
                 pauses = iter(RETRY_SECONDS)
-            if (pause := next(pauses, None)) is None:
+            pause = next(pauses, None)
+            if pause is None:
                 break
             await trio.sleep(pause)
         return None
 
-    async def _ask(self, name: str) -> Status | None:
+    async def _try_handover(self, name: str) -> PeerStatus | None:
+        """Return a member's status at a time when it had all of the state, or None."""
+        status = await self._ask(name)
+        if status is None:
+            return None
+        if self._state.catch_up.is_same(status):
+            return status  # there is nothing to send
+        if not await hand_writes_to(self._driver, name, pauses=()):
+            return None
+        if status.phase is CatchUpPhase.UNKNOWN:
+            return status  # an older build would not tell any more than before
+        return await self._ask(name)  # it may have begun to drain meanwhile
+
+    async def _ask(self, name: str) -> PeerStatus | None:
         driver = self._driver
         status = None
         with suppress(LocalProtocolError):  # this member has ended, or has too many commands
             status = await driver.command(driver.engine.call_service, STATE_SERVICE, StateAsk(name))
-        return status if isinstance(status, Status) else None
+        return status if isinstance(status, PeerStatus) else None
+
+
+def _keeps_keys(status: PeerStatus | None) -> bool:
+    """Return whether a member has confirmed the keys, and either stays or has a store."""
+    return status is not None and (status.is_stored or not status.is_leaving)
 
 
 def choose_heirs(members: Sequence[Member], own_name: str) -> list[str]:
@@ -223,8 +267,10 @@ def choose_heirs(members: Sequence[Member], own_name: str) -> list[str]:
     deploy may be stopping all old members. A wrong clock hides that a member is new, so the order
     of arrival counts too.
     """
-    peers = [each for each in members if each.name != own_name]
-    alive = [each for each in peers if each.state is MemberState.ALIVE]
-    by_age = sorted(alive, key=lambda each: each.life)
-    newest = chain.from_iterable(zip(reversed(by_age), reversed(alive), strict=True))
-    return list(dict.fromkeys(each.name for each in chain(by_age[:COPIES], newest, peers)))
+    peers = [member for member in members if member.name != own_name]
+    by_arrival = [peer for peer in peers if peer.state is MemberState.ALIVE]
+    by_age = sorted(by_arrival, key=lambda peer: peer.life)
+    # Alternate between the member that started last and the one that arrived last.
+    newest = chain.from_iterable(zip(reversed(by_age), reversed(by_arrival), strict=True))
+    in_order = chain(by_age[:COPIES], newest, peers)
+    return list(dict.fromkeys(peer.name for peer in in_order))  # each name at its first place

@@ -37,15 +37,22 @@ class StateHold(Feature):
 
     def update(self) -> None:
         """Set or clear the hold. The driver calls this after each turn."""
-        if self._state.catch_up.started_at == math.inf:
-            self._state.lineage.since = self._state.catch_up.started_at = self._host.engine.time
-        if self._lack is not (lack := self._state.catch_up.lack):
-            self._lack = lack
-            if lack is not Lack.NOTHING:  # first, or the member would be ready between two holds
-                self._readiness.set(*_HOLDS[lack])
-            for hold in (Hold.STORE, Hold.STATE):
-                if hold not in _HOLDS.get(self._lack, ()):  # a listener may have run a turn
-                    self._readiness.set(hold, None)
+        catch_up = self._state.catch_up
+        if catch_up.started_at == math.inf:  # this is the first turn
+            catch_up.started_at = self._host.engine.time
+            self._state.lineage.since = catch_up.started_at
+        lack = catch_up.lack
+        if lack is self._lack:
+            return
+        self._lack = lack
+        # Set the new hold first, or the member would be ready between two holds.
+        if lack is not Lack.NOTHING:
+            self._readiness.set(*_HOLDS[lack])
+        for hold in (Hold.STORE, Hold.STATE):
+            # A listener may have run a turn and changed ``_lack``, so read that each time.
+            needed, _ = _HOLDS.get(self._lack, (None, ""))
+            if hold is not needed:
+                self._readiness.set(hold, None)
 
     def _readiness_changed(self) -> None:
         self._state.catch_up.is_joining = Hold.JOINING in self._readiness
@@ -55,6 +62,7 @@ class StateHold(Feature):
         """Fetch what was written while this member was isolated."""
         host = self._host
         engine = self._host.engine
+        # Only the native wire format has state. This is also called when contact is lost.
         if host.config.wire == "native" and not (engine.is_isolated or engine.is_leaving):
             with suppress(LocalProtocolError):  # too many commands are in progress
                 host.submit(engine.call_service, STATE_SERVICE, StateDoubt())

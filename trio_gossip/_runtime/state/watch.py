@@ -70,6 +70,7 @@ class StateChanges(BufferedIterator[StateChange]):
         self.prefix = prefix
         self._pending: OrderedDict[Slot, StateChange] = OrderedDict()
         self._seen: dict[Slot, None] = {}
+        """The keys that exist as far as the reader knows."""
         self._readers: dict[object, Callable[[], None]] = {}
         """Each is called once, at the next change or at the end. Any thread may add one."""
         super().__init__(self._pending, registry.remove)
@@ -89,6 +90,7 @@ class StateChanges(BufferedIterator[StateChange]):
 
     def _wake(self) -> None:
         super()._wake()
+        # Iterate over a copy, because another thread may add a reader meanwhile.
         for reader in self._readers.copy():
             self._readers.pop(reader)()
 
@@ -141,17 +143,21 @@ class StateChangesRegistry(Feature):
         self, scope: Scope, slot: Slot, before: Record | None, after: Record | None
     ) -> None:
         """Pass a change to every iterator whose scope and prefix match, without blocking."""
-        if not self._open or (before and after and before.value == after.value):
+        if not self._open:
             return
+        if before is not None and after is not None and before.value == after.value:
+            return  # writing the same value again is no change
         shown = after or before
         assert shown is not None, "nothing was shown before and nothing is now"
-        change = StateChange(shown.writer, slot[1], None if after is None else after.value)
+        _, key = slot
+        change = StateChange(shown.writer, key, None if after is None else after.value)
         self.deliver(scope, slot, change)
 
     def deliver(self, scope: Scope | str, slot: Slot, change: StateChange) -> None:
         """Queue a change of a scope, or of the expiring map of that name."""
+        _, key = slot
         for changes in self._open:
-            if changes.plane == scope and slot[1].startswith(changes.prefix):
+            if changes.plane == scope and key.startswith(changes.prefix):
                 changes.publish(slot, change)
 
     def end(self) -> None:

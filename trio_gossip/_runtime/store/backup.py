@@ -13,13 +13,8 @@ from typing import TYPE_CHECKING, Final
 
 from trio_gossip._model.errors import ConfigError
 from trio_gossip._runtime.store.file import StoreFile
-from trio_gossip._runtime.store.location import (
-    DeniedError,
-    Location,
-    LockedError,
-    UnusableError,
-    file_path,
-)
+from trio_gossip._runtime.store.location import DeniedError, Location, UnusableError, file_path
+from trio_gossip._runtime.store.locks import LockedError
 from trio_gossip._runtime.store.writer import describe_failure
 
 if TYPE_CHECKING:
@@ -56,5 +51,6 @@ def _copy_when_unlocked(file: StoreFile, copy: Location) -> None:
         try:
             return file.copy_to(copy)
         except LockedError:  # the attempt itself has waited
+            # In the test kit, nothing else runs during this loop, so the lock would never end.
             if time.monotonic() >= deadline or not copy.is_real:
                 raise

@@ -20,9 +20,10 @@ from collections import defaultdict
 from contextlib import closing, contextmanager
 from functools import partial
 from itertools import accumulate
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
-from trio_gossip._runtime.store.location import APPLICATION_BYTES, LockedError, UnusableError
+from trio_gossip._runtime.store.location import APPLICATION_BYTES, UnusableError
+from trio_gossip._runtime.store.locks import LockedError
 from trio_gossip._util.text import in_one_line
 
 if TYPE_CHECKING:
@@ -80,18 +81,40 @@ _PAGE: Final = """
         SELECT * FROM records WHERE id > ? ORDER BY id LIMIT (
             SELECT max(1, min(?, ? / coalesce(max(size) + 1, 1))) FROM (
                 SELECT length(record) AS size FROM records WHERE id > ? ORDER BY id LIMIT ?)))"""
+"""The rows after an id, as one row: their last id, and then each column concatenated.
+
+The innermost query finds the largest of the next records, which limits the number of rows so that
+the page stays within its bytes. The parameters are the id, the maximum rows, the maximum bytes,
+and the first two again.
+"""
+
 _MERGED: Final = "CASE record WHEN column2 THEN record ELSE merge({tab}, key, record, column2) END"
-"""Each call of ``merge`` waits for the GIL, and the processes of a host save the same records."""
+"""The merge of the file's ``record`` and a new one, ``column2``, which skips equal records. Each
+call of ``merge`` waits for the GIL, and the processes of a host save the same records.
+"""
 
 _REMOVE: Final = """
     DELETE FROM records WHERE id IN (
         SELECT id FROM (VALUES {rows}) CROSS JOIN records ON tab = {tab} AND key = column1
         WHERE {merged} = column2)"""
+"""Removes each key, ``column1``, unless its row has something that ``column2`` lacks."""
+
 _WRITE: Final = """
     INSERT OR REPLACE INTO records (tab, key, record)
     SELECT {tab}, column1, CASE WHEN record IS NULL THEN column2 ELSE {merged} END
     FROM (VALUES {rows}) LEFT JOIN records ON tab = {tab} AND key = column1
     WHERE record IS NULL OR {merged} != record"""
+"""Merges each record into the file. An unchanged row keeps its id, so nobody reads it again."""
+
+
+class _Page(NamedTuple):
+    """The result of ``_PAGE``. The texts are lists with commas, and the keys are hexadecimal."""
+
+    last_id: int | None = None
+    tables: str = ""
+    keys: str = ""
+    lengths: str = ""
+    records: bytes = b""
 
 
 def _concatenates_bytes() -> bool:
@@ -107,13 +130,14 @@ _NEEDS_HEX: Final = not _concatenates_bytes()
 
 
 @contextmanager
-def _sorted_errors() -> Generator[None]:
+def _classified_errors() -> Generator[None]:
     """Raise UnusableError or LockedError in place of the errors of SQLite that mean so."""
     try:
         yield
     except UnicodeDecodeError as error:  # SQLite's message quotes the damaged text
         raise UnusableError(f"it is damaged (it has invalid text); {_MOVE_IT}") from error
     except sqlite3.Error as error:
+        # The low byte of an extended result code is the primary code.
         code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_ERROR) & 0xFF
         if code in _DAMAGE:
             text = f"it is damaged, or is not a store ({in_one_line(str(error))[:100]}); {_MOVE_IT}"
@@ -143,7 +167,9 @@ class StoreFile:
         self._cluster = cluster
         self._tables = tables
         self._identity: bytes | None = None
+        """The random bytes that the current file got at its creation, or None without a file."""
         self._cursor = 0
+        """The id of the last row that this process has seen."""
         self.is_checked = False
         self.was_emptied = False
         self.replacements = 0
@@ -159,27 +185,29 @@ class StoreFile:
             self._follow(None, 0, is_empty=True)
             self.is_checked = True
             return {}, True
-        cursor = None
-        columns = list[Any]()
+        page = _Page()
         with self._transaction(is_writing=False) as database:
             last_id = self._identify(database)
-            if not (self.is_checked or self._cursor):
-                ((verdict,),) = database.execute("PRAGMA integrity_check(1)").fetchall()
-                if verdict != "ok":
-                    raise UnusableError(f"it is damaged ({verdict.splitlines()[-1]}); {_MOVE_IT}")
+            is_first_page = not self.is_checked and not self._cursor
+            if is_first_page:
+                _check_integrity(database)
             if self._cursor < last_id:
                 query = _PAGE.format("hex" if _NEEDS_HEX else "")
-                start = self._cursor, PAGE_ROWS_MAX
-                page = database.execute(query, (*start, PAGE_BYTES_MAX, *start))
-                ((cursor, *columns),) = page.fetchall()
+                window = self._cursor, PAGE_ROWS_MAX
+                result = database.execute(query, (*window, PAGE_BYTES_MAX, *window))
+                (columns,) = result.fetchall()
+                page = _Page(*columns)
         try:  # after the transaction, so that other processes need not wait for it
-            rows = _parse_page(*columns) if cursor else {}
-        except (ValueError, TypeError, AttributeError):
+            rows = _parse_page(page) if page.last_id else {}
+        except (ValueError, TypeError, AttributeError):  # damage can put any type into a column
             self._distrust()
             raise UnusableError(f"it is damaged ({_WRONG_CHECKSUM}); {_MOVE_IT}") from None
-        self._cursor = cursor or last_id
-        self.is_checked |= self._cursor >= last_id
-        return rows, self._cursor >= last_id
+        # The page is empty if all rows up to ``last_id`` have been removed.
+        self._cursor = page.last_id or last_id
+        is_last = self._cursor >= last_id
+        if is_last:
+            self.is_checked = True
+        return rows, is_last
 
     def write(self, batch: Batch) -> bool:
         """Apply a batch, creating the store if needed. Return False if it must be read first."""
@@ -193,7 +221,7 @@ class StoreFile:
             last_id = self._identify(database)
             identity = self._identity or self._create(database)
             if self.exists and not self.is_checked:
-                return False
+                return False  # another file has appeared since the last read
             merges = {name: table.merge for name, table in self._tables.items()}
             database.create_function("merge", 4, partial(_merge, merges))
             for statement in statements:
@@ -219,7 +247,7 @@ class StoreFile:
         begin = "BEGIN IMMEDIATE" if is_writing else "BEGIN"
         try:
             # An error in connecting says nothing about the contents, so it never means damage.
-            with self._location.connect(is_writing=is_writing) as database, _sorted_errors():
+            with self._location.connect(is_writing=is_writing) as database, _classified_errors():
                 try:
                     database.executescript(f"{_SETTINGS}; {begin}")
                     yield database
@@ -237,7 +265,7 @@ class StoreFile:
     def _identify(self, database: sqlite3.Connection) -> int:
         """Check that the database is empty or is this cluster's store, and return its last id."""
         ((application, version, entries),) = database.execute(_HEADER).fetchall()
-        if not (application or version or entries):
+        if not (application or version or entries):  # a new database, without any table
             self._follow(None, 0, is_empty=True)
             return 0
         if application != APPLICATION_ID:
@@ -263,7 +291,8 @@ class StoreFile:
         """Start from the beginning if the file is another one, or an older copy."""
         if identity != self._identity or last_id < self._cursor:
             self.was_emptied = is_empty
-            self.replacements += self.exists
+            if self.exists:
+                self.replacements += 1
             self._identity = identity
             self._cursor = 0
             self.is_checked = False
@@ -276,19 +305,27 @@ class StoreFile:
         return identity
 
     def _statements(self, template: str, changes: list[Change]) -> Iterator[_Statement]:
-        by_table: dict[str, list[bytes]] = {}
-        for (name, text), record in changes:
+        """Yield ``_REMOVE`` or ``_WRITE`` with its parameters, as often as the changes need."""
+        keys_and_records: dict[str, list[bytes]] = {}
+        for (table, text), record in changes:
             key = text.encode()
-            by_table.setdefault(name, []).extend((key, _seal(name.encode() + key, record)))
-        for name, values in by_table.items():
+            sealed = _seal(table.encode() + key, record)
+            keys_and_records.setdefault(table, []).extend((key, sealed))
+        for table, values in keys_and_records.items():
             # Python 3.12 before 3.12.4 warns of numbered parameters, so the name is a literal.
-            tab = "'" + name.replace("'", "''") + "'"
-            is_max = self._tables[name].merge is max
-            merged = "max(record, column2)" if is_max else _MERGED.format(tab=tab)
+            literal = "'" + table.replace("'", "''") + "'"
+            is_max = self._tables[table].merge is max  # SQLite can do that without the GIL
+            merged = "max(record, column2)" if is_max else _MERGED.format(tab=literal)
             for start in range(0, len(values), 2 * _STATEMENT_ROWS):
-                part = values[start : start + 2 * _STATEMENT_ROWS]
-                rows = ",".join(["(?,?)"] * (len(part) // 2))
-                yield template.format(rows=rows, merged=merged, tab=tab), part
+                parameters = values[start : start + 2 * _STATEMENT_ROWS]
+                rows = ",".join(["(?,?)"] * (len(parameters) // 2))
+                yield template.format(rows=rows, merged=merged, tab=literal), parameters
+
+
+def _check_integrity(database: sqlite3.Connection) -> None:
+    ((verdict,),) = database.execute("PRAGMA integrity_check(1)").fetchall()
+    if verdict != "ok":
+        raise UnusableError(f"it is damaged ({verdict.splitlines()[-1]}); {_MOVE_IT}")
 
 
 def _phrase(cluster: str) -> str:
@@ -314,13 +351,15 @@ def _merge(
     return _seal(name, merges[table](one[:-_CHECKSUM_BYTES], other[:-_CHECKSUM_BYTES]))
 
 
-def _parse_page(tables: str, keys: str, lengths: str, records: bytes) -> dict[str, list[Row]]:
+def _parse_page(page: _Page) -> dict[str, list[Row]]:
     """Split the concatenated columns of some rows, and check each row."""
     rows: defaultdict[str, list[Row]] = defaultdict(list)
-    data = a2b_hex(records) if _NEEDS_HEX else records
+    data = a2b_hex(page.records) if _NEEDS_HEX else page.records
+    tables = page.tables.split(",")
+    keys = map(a2b_hex, page.keys.split(","))
+    ends = accumulate(map(int, page.lengths.split(",")))
     start = 0
-    ends = accumulate(map(int, lengths.split(",")))
-    for table, key, end in zip(tables.split(","), map(a2b_hex, keys.split(",")), ends, strict=True):
+    for table, key, end in zip(tables, keys, ends, strict=True):
         if crc32(data[start:end], crc32(table.encode() + key)) != _INTACT:
             raise ValueError(_WRONG_CHECKSUM)
         rows[table].append((key.decode(), data[start : end - _CHECKSUM_BYTES]))

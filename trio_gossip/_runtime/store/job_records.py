@@ -31,7 +31,8 @@ def add_job_records(host: Host, jobs: Runners, keeper: Keeper) -> None:
             except (ValueError, DecodeError):
                 host.bump("job_malformed")
                 continue
-            if merge(records[name], record) != records[name]:
+            adds_something = merge(records[name], record) != records[name]
+            if adds_something:
                 jobs.board.tables.publish(name, record)
                 jobs.service.is_used = True
         if is_running and jobs.service.is_used:

@@ -1,13 +1,7 @@
 """Where a store's database is, and how a connection to it is made.
-
 A connection lasts for one transaction. So a file that was removed or replaced is noticed, and
-``fork()`` can wait until none is open, as SQLite requires.
-
-SQLite's POSIX locks end when the process closes any descriptor of the file, as code that archives
-the directory does. Another process would then undo the running transaction, and damage the file.
-So a transaction also holds ``flock`` on an empty lock file, which no other descriptor affects. The
-database itself cannot take that lock: on macOS and NFS it would conflict with SQLite's own. Where
-the lock file cannot be used, and for programs that do not know it, SQLite's locks still apply.
+``fork()`` can wait until none is open, as SQLite requires. ``locks.py`` has the locks that a
+transaction holds besides SQLite's own.
 """
 
 from __future__ import annotations
@@ -17,72 +11,26 @@ import os
 import sqlite3
 import stat
 import sys
-import threading
-import time
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip._model.errors import ConfigError
-from trio_gossip._process.fork import call_in_children, register_fork_hooks
-from trio_gossip._util.atomic_file import create_private, replacing
+from trio_gossip._runtime.store.locks import hold_lock_file, prepare_lock_file, transactions
+from trio_gossip._util.atomic_file import replacing
 from trio_gossip._util.text import describe_os_error
-
-if sys.platform != "win32":
-    import fcntl
 
 if TYPE_CHECKING:
     from collections.abc import Generator
 
 APPLICATION_BYTES: Final = b"TGsp"
+"""The application id that marks a SQLite file as a store."""
+
+_APPLICATION_OFFSET: Final = 68
+"""Position of the application id in SQLite's header."""
 
 BUSY_SECONDS: Final = 0.25
 """Seconds for which one attempt waits for another process to unlock the store."""
-
-FORK_SECONDS: Final = 5.0
-"""Maximum seconds for which ``fork()`` waits for a transaction of the store to end. After that, the
-child may find the file locked for as long as it runs.
-"""
-
-_POLL_SECONDS: Final = 0.005
-"""Seconds between two tries to take the lock file, since ``flock`` has no timeout."""
-
-
-class _Transactions:
-    """A lock that is held while this process has a store open, and that ``fork()`` waits for.
-
-    Closing any descriptor of a file drops the process's locks on it, so creating a file needs the
-    lock too.
-
-    Attributes:
-        descriptor: The open lock file. A child's copy would stay locked if this process died.
-    """
-
-    def __init__(self) -> None:
-        self.lock = threading.Lock()
-        self.descriptor: int | None = None
-        self._forking: int | None = None
-
-    def before_fork(self) -> None:
-        if self.lock.acquire(timeout=FORK_SECONDS):
-            self._forking = threading.get_ident()
-
-    def after_fork(self) -> None:
-        if self._forking == threading.get_ident():
-            self._forking = None
-            self.lock.release()
-
-    def in_child(self) -> None:
-        if self.descriptor is not None:
-            os.close(self.descriptor)
-        self.lock = threading.Lock()
-        self.descriptor = None
-        self._forking = None
-
-
-_transactions: Final = _Transactions()
-call_in_children(_transactions.in_child)
-register_fork_hooks(before=_transactions.before_fork, after_in_parent=_transactions.after_fork)
 
 
 class UnusableError(Exception):
@@ -93,54 +41,12 @@ class DeniedError(Exception):
     """The system does not let this process read the file."""
 
 
-class LockedError(Exception):
-    """Another process has locked the file."""
-
-    def __init__(self, text: str = "another process has locked it") -> None:
-        super().__init__(text)
-
-
-@contextmanager
-def _locked(path: str, *, is_writing: bool) -> Generator[None]:
-    """Hold a lock file if it can be used, or raise LockedError. Readers share it."""
-    if sys.platform == "win32":  # where a lock belongs to its handle, so SQLite's is enough
-        yield
-        return
-    # NFS gives an exclusive lock only to a descriptor for writing.
-    access, kind = (os.O_RDWR, fcntl.LOCK_EX) if is_writing else (os.O_RDONLY, fcntl.LOCK_SH)
-    deadline = time.monotonic() + BUSY_SECONDS
-    try:
-        with suppress(OSError):  # no writer has created it yet, or the file system has no flock
-            _transactions.descriptor = os.open(path, access | os.O_NOFOLLOW | os.O_NONBLOCK)
-            while True:
-                with suppress(BlockingIOError):
-                    fcntl.flock(_transactions.descriptor, kind | fcntl.LOCK_NB)
-                    break
-                if time.monotonic() >= deadline:
-                    raise LockedError
-                time.sleep(_POLL_SECONDS)
-        yield
-    finally:
-        descriptor, _transactions.descriptor = _transactions.descriptor, None
-        if descriptor is not None:
-            with suppress(OSError):  # a child that C code has forked may have a copy
-                fcntl.flock(descriptor, fcntl.LOCK_UN)
-            os.close(descriptor)
-
-
-def _prepare_lock_file(path: Path) -> None:
-    """Create a lock file, or replace one that a run as another user has left."""
-    if sys.platform != "win32":
-        with suppress(OSError):  # usually it exists already
-            if path.exists() and not os.access(path, os.R_OK | os.W_OK):
-                path.unlink()
-            os.close(create_private(path))
-
-
 def _uri(file_uri: str) -> str:
     """Return SQLite's URI for a file. The server of a UNC path must not become its authority."""
-    rest = file_uri.removeprefix("file://")
-    return f"file://{'' if rest.startswith('/') else '//'}{rest}?mode=rw"
+    path = file_uri.removeprefix("file://")
+    if not path.startswith("/"):  # it starts with a server
+        path = f"//{path}"
+    return f"file://{path}?mode=rw"
 
 
 def _raise_if_denied(path: Path, error: OSError) -> None:
@@ -149,11 +55,13 @@ def _raise_if_denied(path: Path, error: OSError) -> None:
     if sys.platform == "win32" or not isinstance(error, PermissionError):
         return
     path = Path(os.path.realpath(path))
-    for each in (path, *path.parents):  # what is hidden is in a directory that denies access
+    # A file that cannot even be examined is hidden by one of its directories, so name that one.
+    for candidate in (path, *path.parents):
         with suppress(OSError):
-            status = each.stat()
+            status = candidate.stat()
+            culprit = "it" if candidate == path else candidate
             raise DeniedError(
-                f"permission denied to the user {os.geteuid()}: {'it' if each == path else each}"
+                f"permission denied to the user {os.geteuid()}: {culprit}"
                 f" has the owner {status.st_uid} and the mode {stat.S_IMODE(status.st_mode):04o};"
                 " change them, or run the member as the owner"
             )
@@ -178,8 +86,32 @@ def file_path(path: str | os.PathLike[str], what: str = "store") -> Path:
 
 def _is_store(path: Path) -> bool:
     """Return whether a file has the application id of a store in SQLite's header."""
-    with _transactions.lock, path.open("rb") as file:
-        return file.read(72)[68:] == APPLICATION_BYTES
+    with transactions.lock, path.open("rb") as file:
+        file.seek(_APPLICATION_OFFSET)
+        return file.read(len(APPLICATION_BYTES)) == APPLICATION_BYTES
+
+
+def _check_backup_target(store: str, target: Path) -> None:
+    """Raise UnusableError unless a backup may be written to ``target``. Both paths are resolved."""
+    if not target.parent.is_dir():
+        raise UnusableError(f"{target.parent} is not a directory; create it")
+    if target.exists() and not target.is_file():
+        raise UnusableError("the target is not a regular file; give the path of a file")
+    is_same = target.exists() and target.samefile(store)
+    if is_same or str(target) in (f"{store}-journal", f"{store}-lock"):
+        raise UnusableError("the target is a file of the store itself; choose another path")
+    journal = Path(f"{target}-journal")
+    if journal.exists():
+        raise UnusableError(f"SQLite would apply {journal} to the backup; choose another path")
+    # With its arguments swapped, a backup would replace the store.
+    lock_file = Path(f"{target}-lock")
+    if lock_file.exists() and target.exists():
+        raise UnusableError(
+            f"a member has used the target as its store ({lock_file} exists); the store comes"
+            " first, and if the target is only a backup, remove it"
+        )
+    if target.exists() and target.stat().st_size and not _is_store(target):
+        raise UnusableError("the target exists, and is no earlier backup; choose another path")
 
 
 class Location:
@@ -208,7 +140,8 @@ class Location:
         try:
             status = self._path.stat()
         except (FileNotFoundError, NotADirectoryError):
-            if (folder := Path(os.path.realpath(self._path)).parent).is_dir():
+            folder = Path(os.path.realpath(self._path)).parent
+            if folder.is_dir():
                 return False
             raise UnusableError(f"{folder} is not a directory; create it") from None
         except OSError as error:
@@ -240,20 +173,21 @@ class Location:
         """
         path = Path(os.path.realpath(self._path))
         if not self.exists():
-            with _transactions.lock, suppress(FileExistsError):
+            with transactions.lock, suppress(FileExistsError):
                 os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
         elif not os.access(path.parent, os.W_OK):
             raise PermissionError(errno.EACCES, "its directory is read-only")
-        if (mode := stat.S_IMODE(path.stat().st_mode)) & 0o077:
+        mode = stat.S_IMODE(path.stat().st_mode)
+        if mode & (stat.S_IRWXG | stat.S_IRWXO):
             with suppress(OSError):  # it belongs to another user, or the file system has no modes
-                path.chmod(mode & 0o700)
-        _prepare_lock_file(Path(f"{path}-lock"))
+                path.chmod(mode & stat.S_IRWXU)
+        prepare_lock_file(Path(f"{path}-lock"))
 
     @contextmanager
     def connect(self, *, is_writing: bool) -> Generator[sqlite3.Connection]:
         """Lock and open the existing file, for reading only if it cannot be written."""
         lock_file = f"{os.path.realpath(self._path)}-lock"
-        with _transactions.lock, _locked(lock_file, is_writing=is_writing):
+        with transactions.lock, hold_lock_file(lock_file, BUSY_SECONDS, is_writing=is_writing):
             try:
                 # Not `connect`: tracing makes that return a proxy, which `backup` refuses.
                 database = sqlite3.Connection(
@@ -277,30 +211,17 @@ class Location:
         """
         if not self.exists():
             raise UnusableError("the store does not exist; check its path")
-        own, target = os.path.realpath(self._path), Path(os.path.realpath(target))
-        if not target.parent.is_dir():
-            raise UnusableError(f"{target.parent} is not a directory; create it")
-        if target.exists() and not target.is_file():
-            raise UnusableError("the target is not a regular file; give the path of a file")
-        is_same = target.exists() and target.samefile(own)
-        if is_same or str(target) in (f"{own}-journal", f"{own}-lock"):
-            raise UnusableError("the target is a file of the store itself; choose another path")
-        if Path(journal := f"{target}-journal").exists():
-            raise UnusableError(f"SQLite would apply {journal} to the backup; choose another path")
-        if (lock_file := Path(f"{target}-lock")).exists() and target.exists():
-            raise UnusableError(
-                f"a member has used the target as its store ({lock_file} exists); the store comes"
-                " first, and if the target is only a backup, remove it"
-            )
-        if target.exists() and target.stat().st_size and not _is_store(target):
-            raise UnusableError("the target exists, and is no earlier backup; choose another path")
+        store = os.path.realpath(self._path)
+        target = Path(os.path.realpath(target))
+        _check_backup_target(store, target)
         with replacing(target) as (name, descriptor):
             os.close(descriptor)  # Windows would not let SQLite open the file
             yield Location(name)
             with name.open("r+b") as file:
                 os.fsync(file.fileno())
-        with suppress(OSError):  # that of a removed store would stop the next backup
-            lock_file.unlink()
+        # The lock file of a removed store would stop the next backup to this path.
+        with suppress(OSError):
+            Path(f"{target}-lock").unlink()
 
     def fill(self, source: sqlite3.Connection) -> None:
         """Copy a database into this empty file, without making its writers wait for a sync."""

@@ -65,7 +65,8 @@ async def open_store(
 def check_store(path: str, config: Config) -> None:
     """Read a store without changing it. Raise ConfigError if it is unusable or cannot be made."""
     _check_wire(config)
-    file = StoreFile(location := Location(path), config.cluster, {})
+    location = Location(path)
+    file = StoreFile(location, config.cluster, {})
     try:
         location.check_creatable()
         while not file.is_checked:

@@ -100,7 +100,7 @@ class Backlog:
         """Queue a record to be merged into the file. It replaces a queued one of the same key."""
         slot = table, key
         with self._lock:
-            self._writes.pop(slot, None)
+            self._writes.pop(slot, None)  # the key moves to the end, which is taken first
             self._writes[slot] = record
             self.added += 1
 
@@ -118,22 +118,28 @@ class Backlog:
     def take(self) -> Batch:
         """Remove and return the changes for one transaction."""
         room = BATCH_BYTES_MAX
-        removals = list[Change]()
-        writes = list[Change]()
+        removals: list[Change] = []
+        writes: list[Change] = []
+        notes: list[Change] = []
         with self._lock:
             # A record that moves to another table must not be removed before it is written there.
             for queued, changes in ((self._writes, writes), (self._removals, removals)):
                 while queued and room > 0:
-                    changes.append(change := queued.popitem())
-                    room -= len(change[1]) + _ROW_BYTES
+                    slot, record = queued.popitem()
+                    changes.append((slot, record))
+                    room -= len(record) + _ROW_BYTES
                 changes.reverse()  # tombstones load faster in the order of their timestamps
-            notes = list[Change]()
-            if not self._writes:
-                notes, self._notes = [*self._notes.items()], {}
-            if self._removals:  # an earlier removal of the same key must not come later
-                earlier = (slot for slot, _ in writes if slot in self._removals)
-                removals += [(slot, self._removals.pop(slot)) for slot in earlier]
-            return Batch(removals, writes, 0 if self else self.added, notes)
+            if not self._writes:  # the notes describe the writes, so they go with the last of them
+                notes = list(self._notes.items())
+                self._notes = {}
+            # A removal that is queued beside a write of its key is the earlier of the two. In a
+            # later transaction, it could remove what that write has saved.
+            if self._removals:
+                for slot, _ in writes:
+                    if slot in self._removals:
+                        removals.append((slot, self._removals.pop(slot)))
+            completes = 0 if self else self.added
+            return Batch(removals, writes, completes, notes)
 
     def put_back(self, batch: Batch) -> None:
         """Queue the changes of a failed transaction again, unless newer ones have replaced them."""

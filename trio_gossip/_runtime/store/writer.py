@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from trio_gossip._runtime.store.location import DeniedError, LockedError, UnusableError
+from trio_gossip._runtime.store.location import DeniedError, UnusableError
+from trio_gossip._runtime.store.locks import LockedError
 from trio_gossip._util.text import describe_os_error
 
 if TYPE_CHECKING:
@@ -51,8 +52,9 @@ class Writer:
         saved: The backlog's ``added`` up to which all changes are in the file.
         reads_wanted: The member increments this to have the file read immediately.
         reads_done: The value of ``reads_wanted`` when the last read to the end began.
-        accepted: The member sets this to the file's ``replacements`` once it has judged that file.
-            Nothing is written until then, or other processes could not tell what the file held.
+        accepted: The member sets this to the file's ``replacements`` once it has judged that file,
+            and to None while it waits to do so. Nothing is written until then, or other processes
+            could not tell what the file held.
     """
 
     def __init__(self, file: StoreFile, backlog: Backlog) -> None:
@@ -64,12 +66,16 @@ class Writer:
         self.failures = 0
         self.saved = 0
         self.reads_done = 0
-        self.accepted = 0
+        self.accepted: int | None = 0
         self.reads_wanted = 1
         self._read_in = 0.0
-        self._locked = 0
+        """Seconds until the next routine read, counted down by the pauses between steps."""
+        self._locked_steps = 0
+        """The number of consecutive steps that have found the file locked."""
         self._is_writable = False
-        self._is_behind = False
+        """Whether a write has succeeded since the last failure."""
+        self._has_more = False
+        """Whether the last batch has left changes in the backlog."""
 
     def step(self) -> float:
         """Read and write what is due, and return the seconds until the next step."""
@@ -77,18 +83,19 @@ class Writer:
             self._read()
             self._write()
         except LockedError as error:
-            self._locked += 1
-            pause = _YIELD_SECONDS if self._locked < LOCKED_TRIES else self._fail(error)
+            self._locked_steps += 1
+            pause = _YIELD_SECONDS if self._locked_steps < LOCKED_TRIES else self._fail(error)
         except Exception as error:  # whatever it is, the member must keep running and report it
             pause = self._fail(error)
         else:
-            self._locked = 0
-            pause = _YIELD_SECONDS if self._is_behind and self._file.is_checked else SAVE_SECONDS
+            self._locked_steps = 0
+            pause = _YIELD_SECONDS if self._has_more and self._file.is_checked else SAVE_SECONDS
         self._read_in -= pause
         self.steps += 1
         return pause
 
     def _fail(self, error: Exception) -> float:
+        """Record a failed step, and return the seconds until the next attempt."""
         self.error = error
         self._is_writable = False
         self.failures += 1
@@ -97,6 +104,7 @@ class Writer:
         return SAVE_SECONDS if isinstance(error, LockedError) else READ_SECONDS
 
     def _read(self) -> None:
+        """Read the next page if that is due, and the member has taken the previous one."""
         wanted = self.reads_wanted
         is_due = self._read_in <= 0 or wanted > self.reads_done or not self._file.is_checked
         if is_due and self.page is None:
@@ -107,6 +115,7 @@ class Writer:
                 self._read_in = READ_SECONDS
 
     def _write(self) -> None:
+        """Save one batch, once the whole file has been checked and the member has accepted it."""
         file = self._file
         backlog = self._backlog
         if not file.is_checked or self.accepted != file.replacements:
@@ -121,7 +130,7 @@ class Writer:
         finally:
             if not is_written:
                 backlog.put_back(batch)
-        self._is_behind = not batch.completes
+        self._has_more = not batch.completes
         if is_written:
             self.saved = max(self.saved, batch.completes)
             self.error = None

@@ -43,10 +43,13 @@ class Conflicts:
         self._host = host
         self._slots = slots
         self._appeared: dict[str, int] = {}
-        """For each active member, the number of the last record that arrived before it."""
-        self._latest = 0
-        self._forwards = 0
+        """For each active peer, the arrival number of the last record that came before it."""
+        self._latest_appearance = 0
+        """That number for the peer that appeared last."""
+        self._forwards_left = 0
+        """How many more replaced values may be sent, until the next peer appears."""
         self._reports = 0
+        """The number of warnings since a peer last appeared."""
         self._to_forward: dict[str, Record] = {}
         self.deadline = math.inf
 
@@ -55,8 +58,9 @@ class Conflicts:
         if not is_active:
             self._appeared.pop(name, None)
         elif name != self._host.name:
-            self._appeared[name] = self._latest = self._slots.last
-            self._forwards = FORWARDED_MAX
+            self._latest_appearance = self._slots.last
+            self._appeared[name] = self._latest_appearance
+            self._forwards_left = FORWARDED_MAX
             self._reports = 0
 
     def lost(self, record: Record, held: Held) -> None:
@@ -64,52 +68,72 @@ class Conflicts:
         host = self._host
         if not _are_rivals(record, held.record):
             return
-        # Members that know each other overwrite each other's values all the time.
-        if held.arrival > self._appeared.get(record.writer, self._latest):
-            if record.writer not in self._appeared:  # a later copy may find ``_latest`` higher
+        met_at = self._appeared.get(record.writer, self._latest_appearance)
+        if held.arrival > met_at:
+            # The winner came after the loser's writer was known. Members that know each other
+            # overwrite each other's values all the time, so there is nothing to report.
+            if record.writer not in self._appeared:
+                # ``met_at`` was an estimate. It may be higher when another copy of the loser
+                # arrives, which must not be reported either.
                 held.replaced = max(held.replaced, record.stamp)
-        elif record.stamp > held.replaced:
+        elif record.stamp > held.replaced:  # only a local write can have so low a ``replaced``
             held.replaced = record.stamp
-            host.bump("state_replaced_unseen")
-            self._reports += 1
-            host.remark(
-                f"replaced {record.key}" if self._reports < NAMED_MAX else "replaced",
-                f"this member wrote the shared key {record.key!r} before it had met the members"
-                f" that held a value from {record.writer}, and has replaced that value; to have a"
-                " default, pass default= when reading",
-            )
+            self._report(record)
         elif held.record.writer != host.name:
-            self._queue(record)
+            self._queue(record)  # only the winner's writer can tell whether it knew this value
+
+    def _report(self, replaced: Record) -> None:
+        """Warn that a local write has replaced a value that this member had not seen."""
+        self._host.bump("state_replaced_unseen")
+        self._reports += 1
+        # Remarks are throttled by their subject, so only the first keys get one each.
+        subject = f"replaced {replaced.key}" if self._reports < NAMED_MAX else "replaced"
+        self._host.remark(
+            subject,
+            f"this member wrote the shared key {replaced.key!r} before it had met the members"
+            f" that held a value from {replaced.writer}, and has replaced that value; to have a"
+            " default, pass default= when reading",
+        )
 
     def won(self, record: Record, held: Held) -> None:
         """Handle a received value that is about to replace the one in its slot."""
         host = self._host
         loser = held.record
-        is_earlier = held.arrival <= self._appeared.get(record.writer, held.arrival)
-        if not (self._forwards and is_earlier and _are_rivals(record, loser)):
+        if not self._forwards_left:
             return
+        if held.arrival > self._appeared.get(record.writer, held.arrival):
+            return  # the loser came after the winner's writer was known: an ordinary overwrite
+        if not _are_rivals(record, loser):
+            return
+        # Every member may hold the loser, so in a large cluster only its writer and a sample of
+        # the others send it.
         is_chosen = loser.writer == host.name or host.active <= FORWARDERS
         if is_chosen or host.rng.randrange(host.active) < FORWARDERS:
             self._queue(loser)
 
     def _queue(self, record: Record) -> None:
-        has_room = self._forwards and len(self._to_forward) < FORWARDED_MAX
+        has_room = self._forwards_left > 0 and len(self._to_forward) < FORWARDED_MAX
         if has_room and record.key not in self._to_forward:
-            self._forwards -= 1
+            self._forwards_left -= 1
             self._to_forward[record.key] = record
             self.deadline = min(self.deadline, self._host.now + FORWARD_SECONDS)
 
     def forward(self) -> None:
         """Send each replaced value to the writer of the value that its key has now."""
-        records, self._to_forward, self.deadline = self._to_forward, {}, math.inf
+        records = self._to_forward
+        self._to_forward = {}
+        self.deadline = math.inf
         for key, record in records.items():
             winner = self._slots.get(("", key))
+            if winner is None or not winner.is_live:
+                continue  # the key has been deleted meanwhile
+            if winner.writer not in self._appeared:
+                continue  # its writer is not active, or is this member
             payload = encode_update(Scope.SHARED, record)
-            fits = len(payload) <= self._host.room
-            if fits and winner and winner.is_live and winner.writer in self._appeared:
+            if len(payload) <= self._host.room:  # it travels in one datagram
                 self._host.send(winner.writer, payload)
 
 
 def _are_rivals(one: Record, other: Record) -> bool:
     """Return whether two records have different values, and come from different processes."""
-    return one.value != other.value and one.dot[:2] != other.dot[:2]
+    return one.value != other.value and (one.writer, one.gen) != (other.writer, other.gen)

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 from trio_gossip.services._state.records import RANDOM_BITS
 
 _TENTATIVE: Final = 1 << 62
+"""The bit of a tentative origin. It is the highest, so the numbers sort like the origins."""
 
 
 class Origin(NamedTuple):
@@ -31,16 +32,29 @@ class Origin(NamedTuple):
 
 
 def encode_origin(origin: Origin | None) -> int:
-    """Return the number that stands for an origin in messages and files."""
+    """Return the number that stands for an origin in messages and files, or 0 for None.
+
+    From the highest bit down, it has the fields of :class:`Origin` in 1, 42, 19 and 1 bits.
+    """
     if origin is None:
         return 0
-    is_tentative, drawn_ms, salt, is_upgrade = origin
-    return (
-        is_tentative * _TENTATIVE | (drawn_ms << RANDOM_BITS) % _TENTATIVE | salt << 1 | is_upgrade
-    )
+    number = (origin.drawn_ms << RANDOM_BITS) % _TENTATIVE
+    number |= origin.salt << 1
+    if origin.is_upgrade:
+        number |= 1
+    if origin.is_tentative:
+        number |= _TENTATIVE
+    return number
 
 
 def decode_origin(number: int) -> Origin | None:
     """Return the origin that a number stands for."""
-    drawn_ms, rest = divmod(number % _TENTATIVE, 1 << RANDOM_BITS)
-    return Origin(number >= _TENTATIVE, drawn_ms, rest >> 1, bool(rest & 1)) if number else None
+    if not number:
+        return None
+    drawn_ms, low_bits = divmod(number % _TENTATIVE, 1 << RANDOM_BITS)
+    return Origin(
+        is_tentative=number >= _TENTATIVE,
+        drawn_ms=drawn_ms,
+        salt=low_bits >> 1,
+        is_upgrade=bool(low_bits & 1),
+    )

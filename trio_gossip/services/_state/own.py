@@ -13,7 +13,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from heapq import heappop, heappush
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple, Unpack
 
 import attrs
 
@@ -30,6 +30,7 @@ from trio_gossip.services._state.records import (
 from trio_gossip.services._state.store import COLLECTED_MAX, Store
 
 if TYPE_CHECKING:
+    from trio_gossip.services._state.store import StoreOptions
     from trio_gossip.services._state.wire import Announced
 
 WAITING_MAX: Final = 65_536
@@ -49,18 +50,32 @@ REBIRTH_MS: Final = 1000
 member never wrote. Each new generation rewrites all of the member's keys.
 """
 
+_RECEIVED_SHARES: Final = 2
+"""Multiple of an owner's quota that its received records may take."""
+
+
+class _Expiry(NamedTuple):
+    """The wall time at which the tombstone in a slot expires."""
+
+    at_ms: int
+    slot: Slot
+
 
 class OwnStore(Store):
     """One member's replica of the per-member keys of all members."""
 
     scope = Scope.STATE
 
-    def _setup(self) -> None:
+    def __init__(self, name: str, gen: int, **options: Unpack[StoreOptions]) -> None:
+        super().__init__(name, gen, **options)
         self._latest_versions: Counter[str] = Counter()
         """The highest version in each owner's current generation."""
         self._reborn_ms = -REBIRTH_MS
+        """The wall time at which a peer's record last forced a new generation."""
         self._waiting: LRUDict[int, None] = LRUDict()
-        self._expiring: list[tuple[int, Slot]] = []
+        """The hashes of the records that were rejected for lack of room."""
+        self._expiring: list[_Expiry] = []
+        """A heap of expiry times. An entry is stale if its slot has changed since."""
 
     def _next(self, key: str, value: bytes | None, now_ms: int) -> Record:
         stamp = self.clock.tick(now_ms)
@@ -70,10 +85,14 @@ class OwnStore(Store):
         """Drop tombstones early if that makes room. Return the exceeded limit, or ``""``."""
         slots = self.slots
         limit = slots.lacks_room(record, shares=shares)
-        if limit and (bare := slots.lacks_room(record, shares=shares, is_bare=True)):
-            return bare
-        while limit and (spare := next(iter(slots.tombstones), None)) is not None:
-            self._collect(slots.held[spare].record)
+        if not limit:
+            return ""
+        # Keep the tombstones if the record would not fit without them either.
+        if limit_without_tombstones := slots.lacks_room(record, shares=shares, is_bare=True):
+            return limit_without_tombstones
+        while limit and slots.tombstones:
+            oldest = next(iter(slots.tombstones))
+            self._collect(slots.held[oldest].record)
             limit = slots.lacks_room(record, shares=shares)
         return limit
 
@@ -90,8 +109,10 @@ class OwnStore(Store):
 
     def lacks(self, announcement: Announced) -> bool:
         """Return whether an announced record could be new, and is from another known member."""
-        is_old = self._generation_of(announcement.writer) > announcement.gen
-        if is_old or announcement.writer == self.name or not self.is_member(announcement.writer):
+        owner = announcement.writer
+        if self._generation_of(owner) > announcement.gen:
+            return False  # the record is from before the owner's restart
+        if owner == self.name or not self.is_member(owner):
             return False
         return super().lacks(announcement)
 
@@ -119,24 +140,27 @@ class OwnStore(Store):
         self, record: Record, *, now_ms: int, is_horizon: bool = False, is_exact: bool = False
     ) -> Outcome:
         """Store a record from another member if it is new; see :meth:`Store.receive`."""
-        ahead = max(record.stamp >> COUNTER_BITS, record.gen >> RANDOM_BITS) - now_ms
+        # A record from the future would beat all later writes. One in our own name is let
+        # through, because we have to outbid it; but it must not advance our clock.
+        ahead_ms = max(record.stamp >> COUNTER_BITS, record.gen >> RANDOM_BITS) - now_ms
+        is_from_future = ahead_ms > self.limits.clock_skew_ms
         is_ours = record.writer == self.name
-        if ahead > self.limits.clock_skew_ms and not is_ours:
+        if is_from_future and not is_ours:
             self.increment("state_clock_ahead")
-            self._ahead(record.writer, ahead)
+            self._ahead(record.writer, ahead_ms)
             return Outcome.REJECTED
-        if not self.is_member(record.writer):
+        if not self.is_member(record.writer):  # keys are only dropped when their owner is reaped
             self.increment("state_stranger")
             return Outcome.REJECTED
         if not is_ours:
             self.clock.observe(record.stamp)
         generation = self._generation_of(record.writer)
         if generation > record.gen:
-            return Outcome.KNOWN
+            return Outcome.KNOWN  # the record is from before the owner's restart
         if is_ours:
             outcome = self._refute(record, now_ms)
             is_own_deletion = not record.is_live and record.gen == self.gen
-            if outcome is Outcome.KNOWN and is_own_deletion and ahead <= self.limits.clock_skew_ms:
+            if outcome is Outcome.KNOWN and is_own_deletion and not is_from_future:
                 # Peers keep this tombstone or its horizon, so the digests can only become equal if
                 # we do too. It removes no value, because any value that it covered was just
                 # rewritten, and it is no news to gossip.
@@ -149,6 +173,7 @@ class OwnStore(Store):
     def _merge(self, record: Record, now_ms: int, *, is_horizon: bool) -> Outcome:
         """Store a record of its owner's current generation, or keep it as the horizon, if new."""
         if self.is_expired(record, now_ms, is_horizon=is_horizon):
+            # Peers drop this tombstone too, so only its effect and the horizon are kept.
             outcome = self._learn_horizon(record)
             if outcome is Outcome.STORED:
                 self.increment("state_collected")
@@ -157,20 +182,27 @@ class OwnStore(Store):
         if held is not None and self.order(record) <= self.order(held):
             self.increment("state_old")
             return Outcome.KNOWN
-        is_shown = held is not None and held.is_live
-        if not is_shown and self._is_late(record) and self.term(record) not in self._waiting:
-            if record.is_live:
+        if self._counts_as_deleted(record, held):
+            if record.is_live:  # the sender has missed the deletion, so gossip one
                 self.increment("state_late")
                 self._updates.append(self._inferred_deletion(record))
             return Outcome.KNOWN
-        if self._make_room(record, 2):
+        exceeded_limit = self._make_room(record, _RECEIVED_SHARES)
+        if exceeded_limit:
             self.increment("state_full")
             self._waiting.put(self.term(record), None, WAITING_MAX)
             return Outcome.REJECTED
-        if self._waiting:
+        if self._waiting:  # usually it is empty, which saves the hash
             self._waiting.pop(self.term(record), None)
         self._store(record)
         return Outcome.STORED
+
+    def _counts_as_deleted(self, record: Record, held: Record | None) -> bool:
+        """Return whether a record that beats ``held`` is missing here because it was deleted."""
+        if held is not None and held.is_live:
+            return False  # a later tombstone of this key would have removed that older value
+        # A record that was rejected for lack of room is missing for another reason.
+        return self._is_late(record) and self.term(record) not in self._waiting
 
     def _is_late(self, record: Record) -> bool:
         """Return whether a tombstone for the record's key may already have been dropped here."""
@@ -197,6 +229,7 @@ class OwnStore(Store):
         shown = self.get((self.name, record.key))
         # Peers keep an earlier generation's tombstones until they see a record of a later one.
         is_unannounced = record.gen < self.gen and self._latest(self.name) is None
+        # Otherwise both sides agree that the key does not exist.
         if record.is_live or shown is not None or is_unannounced:
             self.increment("state_refuted")
             value = None if shown is None else shown.value
@@ -242,16 +275,20 @@ class OwnStore(Store):
 
     def _schedule_expiry(self, deletion: Record) -> None:
         """Schedule a tombstone's expiry, and rebuild the heap when most of it is stale."""
-        heappush(self._expiring, (self._expiry(deletion), (deletion.writer, deletion.key)))
-        if len(self._expiring) > 2 * len(self.slots.tombstones) + 64:
+        slot = (deletion.writer, deletion.key)
+        heappush(self._expiring, _Expiry(self._expiry(deletion), slot))
+        tombstones = self.slots.tombstones
+        if len(self._expiring) > 2 * len(tombstones) + 64:
             held = self.slots.held
-            times = [(self._expiry(held[each].record), each) for each in self.slots.tombstones]
-            self._expiring = sorted(times)
+            # A sorted list is a heap.
+            self._expiring = sorted(
+                _Expiry(self._expiry(held[slot].record), slot) for slot in tombstones
+            )
 
     @property
     def expires_ms(self) -> float:
         """Return the wall time at which the next tombstone expires, or infinity."""
-        return self._expiring[0][0] if self._expiring else math.inf
+        return self._expiring[0].at_ms if self._expiring else math.inf
 
     def collect(self, *, now_ms: int) -> int:
         """Drop up to ``COLLECTED_MAX`` expired tombstones, and return their number."""
@@ -259,6 +296,7 @@ class OwnStore(Store):
         while self.expires_ms <= now_ms and count < COLLECTED_MAX:
             expiry, slot = heappop(self._expiring)
             held = self.slots.get(slot)
+            # The entry is stale if the key has been dropped, written or deleted again since.
             if held is not None and not held.is_live and self._expiry(held) == expiry:
                 self._collect(held)
                 count += 1
@@ -300,6 +338,7 @@ class OwnStore(Store):
 
         The dropped records return when their owners rewrite them.
         """
+        # A horizon that is not due yet by the corrected clock would make current values late.
         for owner, horizon in list(self.horizons.items()):
             if not self.is_expired(horizon, now_ms):
                 self._set_horizon(owner, None)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, NamedTuple
 
 from trio_gossip._util.lru import LRUDict
 
@@ -26,6 +26,13 @@ seen peer is evicted.
 """
 
 
+class _Bucket(NamedTuple):
+    """The units that a peer had left at an engine time. They are negative after an overdraft."""
+
+    units: float
+    counted_at: float
+
+
 class RateLimiter:
     """A token bucket of work units for each peer.
 
@@ -34,24 +41,26 @@ class RateLimiter:
     """
 
     def __init__(self) -> None:
-        self._left: LRUDict[str, tuple[float, float]] = LRUDict()
+        self._buckets: LRUDict[str, _Bucket] = LRUDict()
 
     def __len__(self) -> int:
-        return len(self._left)
+        return len(self._buckets)
 
-    def admits(self, peer: str, now: float) -> bool:
-        """Return whether a request from ``peer`` may be handled, and charge one unit if so."""
-        left = self._now(peer, now)
-        if left < 1.0:
+    def try_admit(self, peer: str, now: float) -> bool:
+        """Charge ``peer`` one unit for a request, or return False if it has none left."""
+        units = self._units_left(peer, now)
+        if units < 1.0:
             return False
-        self._left[peer] = (left - 1.0, now)
+        self._buckets[peer] = _Bucket(units - 1.0, now)
         return True
 
     def charge(self, peer: str, now: float, *, size: int = 0, records: int = 0) -> None:
         """Charge ``peer`` for ``size`` request bytes and for scanning ``records`` records."""
         cost = size / BYTES_PER_UNIT + records / RECORDS_PER_UNIT
-        self._left.put(peer, (self._now(peer, now) - cost, now), PEERS_MAX)
+        self._buckets.put(peer, _Bucket(self._units_left(peer, now) - cost, now), PEERS_MAX)
 
-    def _now(self, peer: str, now: float) -> float:
-        left, before = self._left.get(peer, (WORK_BURST, now))
-        return min(WORK_BURST, left + WORK_RATE * (now - before))
+    def _units_left(self, peer: str, now: float) -> float:
+        bucket = self._buckets.get(peer)
+        if bucket is None:
+            return WORK_BURST
+        return min(WORK_BURST, bucket.units + WORK_RATE * (now - bucket.counted_at))

@@ -29,6 +29,7 @@ class Retention:
         self._keys = keys
         self._due = -math.inf
         self._older: set[str] = set()
+        """The members that forgot deletions early at the last check."""
 
     @property
     def deadline(self) -> float:
@@ -39,7 +40,14 @@ class Retention:
     def handle_timeout(self) -> None:
         """Check the members, if that is due."""
         host = self._host
-        if self.deadline <= host.now + MOMENT:
-            older = {m.name for m in host.members() if not supports(m, LONG_DELETIONS_CAPABILITY)}
-            self._keys.remembers_long = older.isdisjoint(self._older)
-            self._older, self._due = older, host.now + CHECK_SECONDS
+        if self.deadline > host.now + MOMENT:
+            return
+        older = {
+            member.name
+            for member in host.members()
+            if not supports(member, LONG_DELETIONS_CAPABILITY)
+        }
+        # A member counts only at its second check; see ``CHECK_SECONDS``.
+        self._keys.remembers_long = older.isdisjoint(self._older)
+        self._older = older
+        self._due = host.now + CHECK_SECONDS

@@ -16,11 +16,21 @@ from trio_gossip.services._state.records import Scope
 STATUS_BYTES: Final = 8
 DIGEST_MASK: Final = 2**32 - 1
 
-_TICK_HERTZ: Final = 10
+# The layout of a status, from the lowest bit up. It starts with one bit for each empty scope.
+_PHASE_SHIFT: Final = 2
+_PHASE_MASK: Final = 0b111
+_LEAVING: Final = 1 << 5
+_STORED: Final = 1 << 6
+_UNREAD: Final = 1 << 7
+_TICKS_SHIFT: Final = 8
 _TICKS_MASK: Final = 2**24 - 1
+_DIGEST_SHIFT: Final = 32
+
+_TICK_HERTZ: Final = 10
+"""Resolution of the age. The ticks count from 1, because 0 stands for no shared state."""
 
 
-class Phase(IntEnum):
+class CatchUpPhase(IntEnum):
     """How far a member is with fetching the state. The values are used on the wire."""
 
     UNKNOWN = 0
@@ -36,7 +46,7 @@ class Phase(IntEnum):
 
 
 @attrs.frozen
-class Status:
+class PeerStatus:
     """What a member reports about its state.
 
     Attributes:
@@ -51,7 +61,7 @@ class Status:
     """
 
     empty: frozenset[Scope] = frozenset()
-    phase: Phase = Phase.UNKNOWN
+    phase: CatchUpPhase = CatchUpPhase.UNKNOWN
     is_leaving: bool = False
     is_stored: bool = False
     age: float | None = None
@@ -59,23 +69,36 @@ class Status:
     is_unread: bool = False
 
 
-def encode_status(status: Status) -> bytes:
+def encode_status(status: PeerStatus) -> bytes:
     """Encode a status."""
     ticks = 0 if status.age is None else min(int(status.age * _TICK_HERTZ) + 1, _TICKS_MASK)
-    bits = sum(1 << scope for scope in status.empty) | status.phase << 2
-    bits |= status.is_leaving << 5 | status.is_stored << 6 | status.is_unread << 7
-    bits |= ticks << 8 | status.digest << 32
+    bits = sum(1 << scope for scope in status.empty)
+    bits |= status.phase << _PHASE_SHIFT
+    if status.is_leaving:
+        bits |= _LEAVING
+    if status.is_stored:
+        bits |= _STORED
+    if status.is_unread:
+        bits |= _UNREAD
+    bits |= ticks << _TICKS_SHIFT
+    bits |= status.digest << _DIGEST_SHIFT
     return bits.to_bytes(STATUS_BYTES, "big")
 
 
-def parse_status_untrusted(data: bytes) -> Status:
+def parse_status_untrusted(data: bytes) -> PeerStatus:
     """Decode a status. Anything else stands for a member that may have records in any scope."""
     bits = int.from_bytes(data, "big") if len(data) == STATUS_BYTES else 0
-    empty = frozenset(scope for scope in Scope if bits >> scope & 1)
-    phase = bits >> 2 & 7
-    ticks = bits >> 8 & _TICKS_MASK
-    if not 0 < phase < len(Phase):
-        return Status(empty)
-    age = (ticks - 1) / _TICK_HERTZ if ticks else None
-    is_leaving, is_stored, is_unread = (bool(bits >> bit & 1) for bit in (5, 6, 7))
-    return Status(empty, Phase(phase), is_leaving, is_stored, age, bits >> 32, is_unread)
+    empty = frozenset(scope for scope in Scope if bits & (1 << scope))
+    phase = (bits >> _PHASE_SHIFT) & _PHASE_MASK
+    if not CatchUpPhase.UNKNOWN < phase < len(CatchUpPhase):
+        return PeerStatus(empty)  # without a known phase, the other bits have no known meaning
+    ticks = (bits >> _TICKS_SHIFT) & _TICKS_MASK
+    return PeerStatus(
+        empty=empty,
+        phase=CatchUpPhase(phase),
+        is_leaving=bool(bits & _LEAVING),
+        is_stored=bool(bits & _STORED),
+        age=(ticks - 1) / _TICK_HERTZ if ticks else None,
+        digest=bits >> _DIGEST_SHIFT,
+        is_unread=bool(bits & _UNREAD),
+    )

@@ -38,19 +38,29 @@ def encode_row(record: Record) -> bytes:
 def decode_rows(rows: Iterable[tuple[str, bytes]]) -> list[Record]:
     """Decode keys with their encoded records, omitting those that no member can have written."""
     records: list[Record] = []
-    writers: dict[bytes, str] = {}
+    writers: dict[bytes, str | None] = {}  # a file has many rows and few writers
     for key, row in rows:
-        end = row.find(0, _STAMP_BYTES)
-        start = end + _REST.size
-        if end < 0 or not 0 <= len(row) - start <= VALUE_BYTES_MAX or not is_key(key):
+        name_end = row.find(0, _STAMP_BYTES)
+        if name_end < 0 or not is_key(key):
             continue
-        if (writer := writers.get(name := row[_STAMP_BYTES:end])) is None:
-            writer = name.decode(errors="surrogateescape")
-            writer = writers[name] = "" if name_error(writer) else writer
+        value_start = name_end + _REST.size
+        if not 0 <= len(row) - value_start <= VALUE_BYTES_MAX:
+            continue  # the row is cut short, or its value is too long
+        name = row[_STAMP_BYTES:name_end]
+        if name not in writers:
+            writers[name] = _decode_writer(name)
+        writer = writers[name]
         stamp = int.from_bytes(row[:_STAMP_BYTES])
-        gen, version, is_live = _REST.unpack_from(row, end)
-        is_in_range = 0 < gen <= GENERATION_MAX and 0 < version <= VERSION_MAX
-        if writer and is_in_range and 0 < stamp <= STAMP_MAX:
-            value = row[start:] if is_live else None
+        gen, version, is_live = _REST.unpack_from(row, name_end)
+        # Peers reject a whole message if one of its records is outside of these ranges.
+        is_dot_valid = 0 < gen <= GENERATION_MAX and 0 < version <= VERSION_MAX
+        if writer and is_dot_valid and 0 < stamp <= STAMP_MAX:
+            value = row[value_start:] if is_live else None
             records.append(Record(writer, gen, version, key, stamp, value))
     return records
+
+
+def _decode_writer(name: bytes) -> str | None:
+    """Return a writer's name, or None if no member can have it."""
+    writer = name.decode(errors="surrogateescape")
+    return None if name_error(writer) else writer

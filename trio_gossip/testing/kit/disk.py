@@ -6,7 +6,8 @@ import weakref
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from trio_gossip._runtime.store.location import Location, LockedError, UnusableError
+from trio_gossip._runtime.store.location import Location, UnusableError
+from trio_gossip._runtime.store.locks import LockedError
 
 if TYPE_CHECKING:
     import sqlite3
