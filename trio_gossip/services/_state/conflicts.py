@@ -16,7 +16,7 @@ from trio_gossip.services._state.wire import encode_update
 if TYPE_CHECKING:
     from trio_gossip.engine._service import Host
     from trio_gossip.services._state.records import Record
-    from trio_gossip.services._state.slots import Held, Slots
+    from trio_gossip.services._state.slots import HeldRecord, RecordSlots
 
 FORWARDED_MAX: Final = 16
 """Maximum number of replaced values that a member sends to their writers after a member has
@@ -39,7 +39,7 @@ class Conflicts:
         deadline: The engine time at which :meth:`forward` is due.
     """
 
-    def __init__(self, host: Host, slots: Slots) -> None:
+    def __init__(self, host: Host, slots: RecordSlots) -> None:
         self._host = host
         self._slots = slots
         self._appeared: dict[str, int] = {}
@@ -63,7 +63,7 @@ class Conflicts:
             self._forwards_left = FORWARDED_MAX
             self._reports = 0
 
-    def lost(self, record: Record, held: Held) -> None:
+    def lost(self, record: Record, held: HeldRecord) -> None:
         """Handle a received value that is older than the one in its slot."""
         host = self._host
         if not _are_rivals(record, held.record):
@@ -86,16 +86,16 @@ class Conflicts:
         """Warn that a local write has replaced a value that this member had not seen."""
         self._host.bump("state_replaced_unseen")
         self._reports += 1
-        # Remarks are throttled by their subject, so only the first keys get one each.
-        subject = f"replaced {replaced.key}" if self._reports < NAMED_MAX else "replaced"
+        # Remarks are throttled by their topic, so only the first keys get one each.
+        topic = f"replaced {replaced.key}" if self._reports < NAMED_MAX else "replaced"
         self._host.remark(
-            subject,
+            topic,
             f"this member wrote the shared key {replaced.key!r} before it had met the members"
             f" that held a value from {replaced.writer}, and has replaced that value; to have a"
             " default, pass default= when reading",
         )
 
-    def won(self, record: Record, held: Held) -> None:
+    def won(self, record: Record, held: HeldRecord) -> None:
         """Handle a received value that is about to replace the one in its slot."""
         host = self._host
         loser = held.record

@@ -149,7 +149,8 @@ class OwnStore(Store):
             self.increment("state_clock_ahead")
             self._ahead(record.writer, ahead_ms)
             return Outcome.REJECTED
-        if not self.is_member(record.writer):  # keys are only dropped when their owner is reaped
+        # Keys are dropped when their owner is reaped, so those of a stranger would stay for ever.
+        if not self.is_member(record.writer):
             self.increment("state_stranger")
             return Outcome.REJECTED
         if not is_ours:
@@ -338,7 +339,7 @@ class OwnStore(Store):
 
         The dropped records return when their owners rewrite them.
         """
-        # A horizon that is not due yet by the corrected clock would make current values late.
+        # These tombstones were dropped too early. Peers still hold them, and send them again.
         for owner, horizon in list(self.horizons.items()):
             if not self.is_expired(horizon, now_ms):
                 self._set_horizon(owner, None)
