@@ -85,7 +85,7 @@ class SpecMaker:
         schedule = Cron(expression, zone)
         if schedule.doubt:
             # A step such as "*/90" cannot mean what it says. ``add_cron`` rejects it, while
-            # ``run_cron`` must keep running the programs that have one.
+            # ``run_cron`` only warns, as the manual promises.
             if self._spec.is_added:
                 raise LocalProtocolError(schedule.doubt)
             logger.warning("the job %r may run too often: %s", self._spec.key, schedule.doubt)
