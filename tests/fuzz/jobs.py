@@ -7,7 +7,7 @@ from tests.services.hosts import Hosts
 from tests.services.jobs.boards import Boards
 from trio_gossip.codec import DecodeError
 from trio_gossip.services._jobs.job import JobSpec
-from trio_gossip.services._jobs.record import TOKEN_MAX, Mark, Outcome, Record, Stage
+from trio_gossip.services._jobs.record import TOKEN_MAX, JobRecord, Mark, PeriodStage, RunOutcome
 from trio_gossip.services._jobs.schedule import Every
 from trio_gossip.services._jobs.service import Jobs
 from trio_gossip.services._jobs.wire import Period, Row, encode, parse_untrusted
@@ -54,8 +54,10 @@ def _with_entries(world, source, chunk):
 def _record(row):
     flags, token, (serial, start) = row
     period = start >> 30 * (flags & 1) + 7
-    mark = Mark(period, token, Stage(flags % 5), serial, crashes=flags, due=token, schedule=serial)
-    return Record(token, epoch=serial, resume=period >> 1, counted=period >> serial, mark=mark)
+    mark = Mark(
+        period, token, PeriodStage(flags % 5), serial, crashes=flags, due=token, schedule=serial
+    )
+    return JobRecord(token, epoch=serial, resume=period >> 1, counted=period >> serial, mark=mark)
 
 
 def job_messages(data):
@@ -92,7 +94,7 @@ def job_messages(data):
         assert duty.advance(world.now) > 0, "the call would spin"
         if duty.is_due:
             duty.begin(world.now)
-            duty.end(world.now, Outcome.SUCCEEDED)
+            duty.end(world.now, RunOutcome.SUCCEEDED)
         parse_untrusted(world.message("me", source))  # its own messages stay valid
 
 

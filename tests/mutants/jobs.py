@@ -13,7 +13,7 @@ from trio_gossip.services._jobs.tables import Tables
 def a_job_starts_before_its_claim_is_acknowledged(patch):
     """Start a job right after claiming it, so that two concurrent claimants both run it."""
 
-    patch.returns(Board, "_is_acknowledged", True)
+    patch.returns(Board, "_holder_behind", None)
 
 
 @mutant("slip: the record of a period is written, but not waited for")

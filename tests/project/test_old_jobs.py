@@ -12,7 +12,7 @@ import pytest
 
 from tests.project.job_worker import KEYS
 from tests.project.mixed import PATIENCE, ROOT, lasting_port, unpack
-from trio_gossip._runtime.jobs.ownership import Ranking
+from trio_gossip._runtime.jobs.ranking import Ranking
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 

@@ -38,7 +38,7 @@ class Callable:
 
 
 def test_only_an_async_def_needs_no_thread(monkeypatch):
-    monkeypatch.setattr("trio_gossip._runtime.jobs.function.Threads.call", call := AsyncMock())
+    monkeypatch.setattr("trio_gossip._runtime.jobs.threads.Threads.call", call := AsyncMock())
     thing = Callable()
     in_loop = [nothing, partial(nothing, 1), thing, partial(thing), thing.method, AsyncMock()]
     plain = [Callable, lambda: nothing(1), wraps(nothing)(lambda: None)]

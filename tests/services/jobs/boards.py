@@ -5,7 +5,7 @@ from trio_gossip._model.members import Member, MemberState
 from trio_gossip.codec._services import JOBS_CAPABILITY
 from trio_gossip.services._jobs.board import Board
 from trio_gossip.services._jobs.periodic import PeriodicDuty
-from trio_gossip.services._jobs.record import Outcome
+from trio_gossip.services._jobs.record import RunOutcome
 from trio_gossip.services._jobs.wire import parse_untrusted
 
 VERSIONS = bytes((1, 1 | JOBS_CAPABILITY, 1, 0, 0, 0))
@@ -99,7 +99,7 @@ class Boards:
                     for peer in [peer for peer in board.tables.peers if peer not in without]:
                         self.deliver(self.message(name, peer))
 
-    def work(self, until, outcome=Outcome.SUCCEEDED, without=()):
+    def work(self, until, outcome=RunOutcome.SUCCEEDED, without=()):
         """Jump to a time, run whatever is due, and return the member and the period of each run.
 
         Without an outcome, the first run does not end.

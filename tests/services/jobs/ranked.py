@@ -8,7 +8,7 @@ from tests.services.jobs.boards import VERSIONS, Boards
 from trio_gossip._model.members import VERSIONS_DEFAULT, MemberState
 from trio_gossip._model.tags import pack_tags
 from trio_gossip.services._jobs.job import JobSpec
-from trio_gossip.services._jobs.record import Record, Start
+from trio_gossip.services._jobs.record import JobRecord, Start
 from trio_gossip.services._jobs.schedule import Every
 from trio_gossip.services._jobs.scores import numbers, score
 from trio_gossip.services._jobs.wire import CLAIMS, NO_PERIOD, OFFERS, PRESENT, RUNS, Row, job_name
@@ -27,7 +27,7 @@ TAGGED = JobSpec(KEY, tag="role=worker")
 PERIODIC = JobSpec(KEY, schedule=Every(10**6))
 ONCE = JobSpec(KEY, is_once=True)
 
-NEWS = Record(start=Start(1, 1))
+NEWS = JobRecord(start=Start(1, 1))
 
 OFFERING = PRESENT | OFFERS
 CLAIMING = OFFERING | CLAIMS

@@ -11,7 +11,7 @@ from trio_gossip._model.members import MemberState
 from trio_gossip._model.tags import pack_tags
 from trio_gossip.services._jobs import board as board_module
 from trio_gossip.services._jobs.job import JobSpec
-from trio_gossip.services._jobs.record import Outcome, Record
+from trio_gossip.services._jobs.record import JobRecord, RunOutcome
 from trio_gossip.services._jobs.schedule import Every
 from trio_gossip.services._jobs.wire import OFFERS, PRESENT, Row
 
@@ -65,7 +65,7 @@ class History(Boards):
             if duty.is_due:
                 self.periods.append(duty.period)
                 duty.begin(self.now)
-                duty.end(self.now, Outcome.SUCCEEDED)
+                duty.end(self.now, RunOutcome.SUCCEEDED)
 
     def call(self, name, board):
         spec = self.rng.choice(SPECS)
@@ -119,7 +119,7 @@ def announced(*names):
         world.boards[name].set_readiness(is_ready=False)
         world.boards[name].offer(SPECS[2], world.now)
     world.exchange()
-    world.boards["a"].write(job, Record(is_done=True), is_awaited=True)
+    world.boards["a"].write(job, JobRecord(is_done=True), is_awaited=True)
     return world, world.boards["a"], job
 
 
@@ -283,7 +283,7 @@ def test_a_runner_learns_of_a_higher_token_from_a_member_without_the_job(has_rea
     job = world.boards["a"].offer(JobSpec("job", is_sticky=True), world.now - 10)
     world.exchange()
     job.read_token, higher = job.token * has_read, job.token + 10**9
-    world.boards["agent"].tables.publish(job.name, Record(higher))
+    world.boards["agent"].tables.publish(job.name, JobRecord(higher))
     world.exchange()
     assert (job.is_revoked, job.token > higher) == (has_read, not has_read)
 

@@ -22,7 +22,7 @@ from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip.services._jobs import board as board_module
 from trio_gossip.services._jobs import records as records_module
 from trio_gossip.services._jobs.job import JobSpec
-from trio_gossip.services._jobs.record import Mark, Record
+from trio_gossip.services._jobs.record import JobRecord, Mark
 from trio_gossip.services._jobs.wire import DONE, FOLLOWED, NO_PERIOD, PRESENT
 
 
@@ -106,7 +106,7 @@ def test_a_member_that_is_not_ready_starts_no_job():
 @pytest.mark.parametrize(("spec", "is_running"), [(ONCE, False), (PLAIN, True)])
 def test_a_success_ends_only_a_once_only_job(spec, is_running):
     world = Ranked("a")
-    world["a"].tables.learn(NAME, Record(is_done=True))
+    world["a"].tables.learn(NAME, JobRecord(is_done=True))
     assert world.call(spec, "a").is_running is is_running
 
 
@@ -122,7 +122,7 @@ def test_the_limit_on_records_spares_the_jobs_of_any_member(monkeypatch, holders
 
 def test_a_member_bequeaths_its_records_once_when_it_closes():
     world = Ranked("ab")
-    world["a"].tables.learn(NAME, Record(is_done=True))
+    world["a"].tables.learn(NAME, JobRecord(is_done=True))
     for is_open, unsent in ((True, 0), (False, 1), (False, 0)):
         world["a"].set_readiness(is_open=is_open)
         assert world["a"].tables.unsent() == [unsent]
@@ -139,7 +139,7 @@ def test_a_member_bequeaths_its_records_once_when_it_closes():
 )
 def test_attempts_count_from_the_first_runner_that_has_not_given_up(entries, given_up, first_token):
     world = Ranked("ab")
-    world["b"].tables.learn(NAME, Record(given_up=given_up))
+    world["b"].tables.learn(NAME, JobRecord(given_up=given_up))
     job = world["b"].offer(ONCE, world.now)
     for flags, token in entries:
         world.pose("a", flags, token)
@@ -152,7 +152,7 @@ def test_the_next_call_counts_attempts_anew_only_if_the_last_has_given_up(has_gi
     world = Ranked("a")
     board, job = world["a"], world.call(ONCE, "a")
     if has_given_up:
-        board.write(job, Record(given_up=board.next_serial()))
+        board.write(job, JobRecord(given_up=board.next_serial()))
     board.withdraw(job)
     assert board.offer(ONCE, world.now).first_token == (0 if has_given_up else job.token)
 
@@ -163,7 +163,7 @@ def test_the_next_call_counts_attempts_anew_only_if_the_last_has_given_up(has_gi
 )
 def test_a_schedule_is_followed_if_a_member_with_the_job_follows_it(flags, period, is_followed):
     world = Ranked("ab")
-    world["b"].tables.learn(NAME, Record(mark=Mark(serial=1, origin=1)))
+    world["b"].tables.learn(NAME, JobRecord(mark=Mark(serial=1, origin=1)))
     job = world.call(PERIODIC, "a")
     world.pose("b", flags, period=period)
     world.exchange()

@@ -22,7 +22,7 @@ from tests.services.jobs.ranked import (
 from trio_gossip._model.addresses import Address
 from trio_gossip.services._jobs.board import LEASE_HOLD, START_SECONDS
 from trio_gossip.services._jobs.job import JobSpec
-from trio_gossip.services._jobs.record import Mark, Record
+from trio_gossip.services._jobs.record import JobRecord, Mark
 from trio_gossip.services._jobs.stalls import POLL_SECONDS
 from trio_gossip.services._jobs.wire import DONE, PRESENT
 
@@ -265,7 +265,7 @@ WAITS = {
 @pytest.mark.parametrize(("spec", "other", "flags", "due", "expected"), WAITS.values(), ids=WAITS)
 def test_a_standby_polls_a_member_only_if_that_has_to_act(spec, other, flags, due, expected):
     world = Ranked("abc")
-    world["b"].tables.learn(NAME, Record(mark=Mark(serial=1, due=due)))
+    world["b"].tables.learn(NAME, JobRecord(mark=Mark(serial=1, due=due)))
     world.pose(other, flags, token=1)
     world.talk(*"abc")
     world.call(spec, "b")

@@ -17,7 +17,7 @@ from tests.services.jobs.ranked import (
     WORKER,
     Ranked,
 )
-from trio_gossip.services._jobs.job import Offer, Phase
+from trio_gossip.services._jobs.job import JobPhase, Offer
 from trio_gossip.services._jobs.quorum import MUTE_SECONDS
 from trio_gossip.services._jobs.wire import PRESENT
 
@@ -71,7 +71,7 @@ def test_a_record_is_awaited_only_on_request(is_awaited):
 @pytest.mark.parametrize("order", ["ab", "ba"])
 def test_the_lower_ranked_of_two_runners_is_revoked_whichever_token_is_higher(order):
     _, winner, loser = after_partition(PLAIN, order)
-    assert (winner.phase, loser.phase) == (Phase.RUNNER, Phase.REVOKED)
+    assert (winner.phase, loser.phase) == (JobPhase.RUNNER, JobPhase.REVOKED)
 
 
 def test_a_runner_takes_a_higher_token_only_after_the_second_runner_has_stopped():
@@ -86,21 +86,21 @@ def test_a_runner_hands_over_to_a_higher_ranked_claimant():
     world = Ranked("ab")
     job = world.call(PERIODIC, "b")
     world.call(PERIODIC, "a")
-    assert (job.phase, world.running()) == (Phase.STOPPING, "b")
+    assert (job.phase, world.running()) == (JobPhase.STOPPING, "b")
     world["b"].release(job)
     world.exchange()
     assert world.running() == "a"
 
 
 EVENTS = {
-    "not ready": (lambda world, _: world["a"].set_readiness(is_ready=False), Phase.RUNNER),
-    "one suspect": (lambda world, _: world.change("b", **SUSPECT), Phase.RUNNER),
-    "withdrawn": (lambda world, job: world["a"].withdraw(job), Phase.STOPPING),
-    "closed": (lambda world, _: world["a"].set_readiness(is_open=False), Phase.STOPPING),
-    "blocked": (lambda world, _: world["a"].set_blocked(NAME, is_blocked=True), Phase.STOPPING),
-    "hung": (lambda world, _: world["a"].set_readiness(is_healthy=False), Phase.REVOKED),
-    "no member": (lambda world, _: world.show("a", "bc"), Phase.REVOKED),
-    "two suspects": (lambda world, _: [world.change(n, **SUSPECT) for n in "bc"], Phase.REVOKED),
+    "not ready": (lambda world, _: world["a"].set_readiness(is_ready=False), JobPhase.RUNNER),
+    "one suspect": (lambda world, _: world.change("b", **SUSPECT), JobPhase.RUNNER),
+    "withdrawn": (lambda world, job: world["a"].withdraw(job), JobPhase.STOPPING),
+    "closed": (lambda world, _: world["a"].set_readiness(is_open=False), JobPhase.STOPPING),
+    "blocked": (lambda world, _: world["a"].set_blocked(NAME, is_blocked=True), JobPhase.STOPPING),
+    "hung": (lambda world, _: world["a"].set_readiness(is_healthy=False), JobPhase.REVOKED),
+    "no member": (lambda world, _: world.show("a", "bc"), JobPhase.REVOKED),
+    "two suspects": (lambda world, _: [world.change(n, **SUSPECT) for n in "bc"], JobPhase.REVOKED),
 }
 
 
@@ -123,8 +123,8 @@ def test_a_revoked_runner_does_not_ask_to_be_woken_for_its_lease():
 def test_a_job_runs_only_while_its_member_has_the_tag():
     world = Ranked("a")
     job = world.call(TAGGED, "a")
-    assert job.phase is Phase.STANDBY
-    for changes, phase in ((WORKER, Phase.RUNNER), ({"meta": b""}, Phase.STOPPING)):
+    assert job.phase is JobPhase.STANDBY
+    for changes, phase in ((WORKER, JobPhase.RUNNER), ({"meta": b""}, JobPhase.STOPPING)):
         world.change("a", **changes)
         world.exchange()
         assert job.phase is phase
@@ -157,7 +157,9 @@ def test_a_runner_without_responses_is_revoked_only_if_it_holds_up_a_shared_job(
     assert job.is_revoked is is_revoked
 
 
-@pytest.mark.parametrize(("flags", "phase"), [(OFFERING, Phase.STOPPING), (PRESENT, Phase.RUNNER)])
+@pytest.mark.parametrize(
+    ("flags", "phase"), [(OFFERING, JobPhase.STOPPING), (PRESENT, JobPhase.RUNNER)]
+)
 def test_a_runner_behind_relays_passes_the_job_on_if_another_member_offers_it(flags, phase):
     world = Ranked("ab")
     world.pose("b", flags)

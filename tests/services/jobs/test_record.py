@@ -15,29 +15,28 @@ from trio_gossip.services._jobs.record import (
     TEXT_BYTES_MAX,
     TIME_MAX,
     Failure,
+    JobRecord,
     Mark,
-    Outcome,
-    Record,
+    PeriodStage,
     Result,
-    Stage,
+    RunOutcome,
     Start,
-    decode_record_untrusted,
-    encode_record,
     merge,
     without_details,
 )
+from trio_gossip.services._jobs.record_codec import decode_record_untrusted, encode_record
 from trio_gossip.services._jobs.records import Records
 from trio_gossip.services._jobs.wire import JOB_BYTES_MAX, parse_untrusted
 
 FEW = st.integers(1, 3)
-STAGES = st.sampled_from(list(Stage)[1:])
+STAGES = st.sampled_from(list(PeriodStage)[1:])
 TEXTS = st.sampled_from(["", "Érror"])
 RECORDS = st.builds(
-    Record,
+    JobRecord,
     FEW,
     st.booleans(),
     st.builds(Start, FEW, FEW),
-    st.builds(Result, FEW, FEW, st.sampled_from(Outcome), FEW, TEXTS, FEW, TEXTS),
+    st.builds(Result, FEW, FEW, st.sampled_from(RunOutcome), FEW, TEXTS, FEW, TEXTS),
     st.integers(0, 1),
     FEW,
     FEW,
@@ -54,7 +53,7 @@ RECORDS = st.builds(
 def test_copies_merge_to_the_same_record_in_any_order_and_survive_encoding(copies, rng):
     # What a copy has from before the job was forgotten can displace a later mark on the way. The
     # member that has that mark sends it again, so the copies are compared once all know as much.
-    forgotten = Record(forgotten=max(each.forgotten for each in copies))
+    forgotten = JobRecord(forgotten=max(each.forgotten for each in copies))
     merged = reduce(merge, copies, forgotten)
     assert reduce(merge, rng.sample(copies * 2, 6), forgotten) == merged
     assert reduce(merge, copies + rng.sample(copies, 3)).mark[:3] == merged.mark[:3]
@@ -67,7 +66,7 @@ def test_the_largest_record_fits_where_a_release_without_records_expects_a_name(
     assert failure.message.startswith("two lines?é")
     assert [len(each.encode()) for each in failure] == [ERROR_BYTES_MAX, TEXT_BYTES_MAX]
     result = Result(1, error=failure.error, since=1, message=failure.message)
-    record = Record(result=result, mark=Mark(1, 1, text="x" * TEXT_BYTES_MAX), given_up=1)
+    record = JobRecord(result=result, mark=Mark(1, 1, text="x" * TEXT_BYTES_MAX), given_up=1)
     assert len(encode_record(without_details(record))) <= JOB_BYTES_MAX
     world = Boards("a", "b")
     world.boards["a"].tables.publish(b"job", record)
@@ -76,23 +75,31 @@ def test_the_largest_record_fits_where_a_release_without_records_expects_a_name(
 
 
 def test_the_last_success_outlasts_later_failures():
-    success = Record(start=Start(1, 100), result=Result(1, 5, Outcome.SUCCEEDED))
-    failure = Record(start=Start(2, 200), result=Result(2, 5, Outcome.RAISED))
+    success = JobRecord(start=Start(1, 100), result=Result(1, 5, RunOutcome.SUCCEEDED))
+    failure = JobRecord(start=Start(2, 200), result=Result(2, 5, RunOutcome.RAISED))
     for merged in (merge(success, failure), merge(failure, success), success):
         assert decode_record_untrusted(encode_record(merged)).last_success == (1, 105)
 
 
 def test_nothing_from_before_a_job_was_forgotten_comes_back_but_its_token():
-    old = Record(3, True, Start(4, 1), Result(4, 1, Outcome.SUCCEEDED), counted=9, mark=Mark(9, 2))
-    assert merge(old, Record(forgotten=5)) == Record(3, forgotten=5)
-    again = old._replace(start=Start(6, 1), result=Result(6, 1, Outcome.SUCCEEDED), mark=Mark(9, 6))
-    assert merge(Record(forgotten=5), again) == again._replace(forgotten=5)
-    assert not merge(Record(forgotten=5), old._replace(result=Result(6, 1, Outcome.RAISED))).is_done
+    old = JobRecord(
+        3, True, Start(4, 1), Result(4, 1, RunOutcome.SUCCEEDED), counted=9, mark=Mark(9, 2)
+    )
+    assert merge(old, JobRecord(forgotten=5)) == JobRecord(3, forgotten=5)
+    again = old._replace(
+        start=Start(6, 1), result=Result(6, 1, RunOutcome.SUCCEEDED), mark=Mark(9, 6)
+    )
+    assert merge(JobRecord(forgotten=5), again) == again._replace(forgotten=5)
+    assert not merge(
+        JobRecord(forgotten=5), old._replace(result=Result(6, 1, RunOutcome.RAISED))
+    ).is_done
 
 
 def test_the_encoding_of_a_record():
-    mark = Mark(7, 8, Stage.BEGUN, 9, True, 2, 10, 11, 12)
-    record = Record(1, True, Start(2, 3), Result(13, 14, Outcome.RAISED, 15, "E"), 4, 5, 6, mark)
+    mark = Mark(7, 8, PeriodStage.BEGUN, 9, True, 2, 10, 11, 12)
+    record = JobRecord(
+        1, True, Start(2, 3), Result(13, 14, RunOutcome.RAISED, 15, "E"), 4, 5, 6, mark
+    )
     parts = [
         *("ff07", *(f"{n:016x}" for n in range(1, 9)), "01", f"{9:016x}", "0102"),
         *(f"{10:016x}{11:016x}", "0000000c", f"{13:016x}{14:016x}", "04", "0000000f", "0145"),
@@ -105,10 +112,10 @@ def test_the_encoding_of_a_record():
     [
         b"",
         b"\0" * 26,
-        encode_record(Record(mark=Mark(1, 1)))[:-1],
-        encode_record(Record(2**63)),
-        encode_record(Record(mark=Mark(TIME_MAX + 1, 1))),
-        encode_record(Record(mark=Mark(1, 1, 9))),
+        encode_record(JobRecord(mark=Mark(1, 1)))[:-1],
+        encode_record(JobRecord(2**63)),
+        encode_record(JobRecord(mark=Mark(TIME_MAX + 1, 1))),
+        encode_record(JobRecord(mark=Mark(1, 1, 9))),
     ],
 )
 def test_a_malformed_record_is_rejected(data):
@@ -120,10 +127,10 @@ def test_only_the_oldest_records_of_one_kind_that_nobody_offers_are_dropped(monk
     monkeypatch.setattr(records_module, "SPARE_RECORDS_MAX", 2)
     records, dropped = Records(lambda name: name == b"offered"), []
     records.on_drop.append(lambda name, _: dropped.append(name))
-    records.merge(b"offered", Record(1, is_done=True))
-    records.merge(b"periodic", Record(1, mark=Mark(1, 1)))
+    records.merge(b"offered", JobRecord(1, is_done=True))
+    records.merge(b"periodic", JobRecord(1, mark=Mark(1, 1)))
     for token in (3, 2, 4, 2):
-        records.merge(b"%d" % token, Record(token, is_done=True))
+        records.merge(b"%d" % token, JobRecord(token, is_done=True))
     assert (dropped, set(records.held)) == ([b"2", b"2"], {b"offered", b"periodic", b"3", b"4"})
 
 
@@ -132,7 +139,7 @@ def finished(*names):
     world = Boards(*names)
     job = world.boards["a"].offer(JobSpec("job"), world.now)
     world.exchange()
-    world.boards["a"].write(job, Record(is_done=True))
+    world.boards["a"].write(job, JobRecord(is_done=True))
     return world, job.name
 
 

@@ -5,10 +5,11 @@ from functools import partial
 import pytest
 
 from tests.services.jobs.boards import Boards
-from trio_gossip.services._jobs.duty import RECOVERED_SECONDS, OnceDuty, SingletonDuty
 from trio_gossip.services._jobs.job import JobSpec
-from trio_gossip.services._jobs.record import TIME_MAX, Outcome
+from trio_gossip.services._jobs.once import OnceDuty
+from trio_gossip.services._jobs.record import TIME_MAX, RunOutcome
 from trio_gossip.services._jobs.schedule import Every
+from trio_gossip.services._jobs.singleton import RECOVERED_SECONDS, SingletonDuty
 from trio_gossip.services._jobs.steps import CATCH_UP_MAX, CRASHES_MAX
 
 periodic = partial(JobSpec, "job", schedule=Every(10**7))
@@ -65,7 +66,7 @@ def test_catch_up_decides_what_runs_after_no_member_offered_the_job(catch_up, la
     world = scheduled(spec := periodic(catch_up=catch_up))
     replace(world, spec, 135)
     assert (periods(world.work(135)), world.observer.missed_periods) == (late, missed)
-    assert result(world).outcome is (Outcome.SUCCEEDED if late else Outcome.MISSED)
+    assert result(world).outcome is (RunOutcome.SUCCEEDED if late else RunOutcome.MISSED)
     assert periods(world.work(140)) == [140]
 
 
@@ -124,7 +125,7 @@ def test_an_interrupted_run_is_repeated_or_reported_once(end, again):
     world = scheduled(spec := periodic(again=again))
     assert periods(world.work(110, None)) == [110]
     if end == "cancel":
-        world.duties["a"].end(world.now, Outcome.INTERRUPTED)
+        world.duties["a"].end(world.now, RunOutcome.INTERRUPTED)
         world.exchange()
     replace(world, spec, 112)
     assert periods(world.work(112) + world.work(120)) == [110] * again + [120]
@@ -138,7 +139,7 @@ def test_a_run_that_keeps_killing_its_member_is_given_up():
         replace(world, spec, at + 1)
     assert periods(runs) == [110] * (1 + CRASHES_MAX)
     assert world.observer.missed_periods == [(1, 110, 110)]
-    assert (result(world).outcome, result(world).failures) == (Outcome.INTERRUPTED, len(runs))
+    assert (result(world).outcome, result(world).failures) == (RunOutcome.INTERRUPTED, len(runs))
 
 
 def test_a_hung_run_is_reported_and_so_is_each_period_that_it_holds_up():
@@ -148,7 +149,7 @@ def test_a_hung_run_is_reported_and_so_is_each_period_that_it_holds_up():
         world.duties["a"].watch(world.now)
     assert world.observer.overruns == 1
     assert world.observer.missed_periods == [(1, 120, 120), (1, 130, 130)]
-    world.duties["a"].end(world.now, Outcome.SUCCEEDED)
+    world.duties["a"].end(world.now, RunOutcome.SUCCEEDED)
     assert periods(world.work(142)) == [140]
     assert len(world.observer.missed_periods) == 2
 
@@ -189,19 +190,19 @@ def test_no_period_is_repeated_after_a_clock_was_behind_for_a_moment():
 def test_failures_are_counted_until_a_success():
     world = scheduled(periodic())
     for at in (110, 120):
-        world.work(at, Outcome.RAISED)
+        world.work(at, RunOutcome.RAISED)
     world.work(130, None)
     world.duties["a"].time_out(131)
-    world.duties["a"].end(132, Outcome.TIMED_OUT)
+    world.duties["a"].end(132, RunOutcome.TIMED_OUT)
     world.exchange()
-    assert result(world)[2:4] == (Outcome.TIMED_OUT, 3)
+    assert result(world)[2:4] == (RunOutcome.TIMED_OUT, 3)
     world.work(140)
-    assert result(world)[2:4] == (Outcome.SUCCEEDED, 0)
+    assert result(world)[2:4] == (RunOutcome.SUCCEEDED, 0)
 
 
 def test_the_failures_of_a_singleton_end_when_it_has_run_for_a_while():
     world = cluster(spec := JobSpec("job"), kind=SingletonDuty)
-    world.work(110, Outcome.RAISED)
+    world.work(110, RunOutcome.RAISED)
     replace(world, spec, 111, kind=SingletonDuty)
     world.work(120, None)
     for seconds, failures in ((1, 1), (RECOVERED_SECONDS, 0)):
@@ -216,7 +217,7 @@ ONCE = JobSpec("job", is_once=True)
 @pytest.mark.long
 def test_a_failing_once_only_job_goes_round_all_members_with_growing_pauses():
     world = cluster(ONCE, "abc", kind=OnceDuty)
-    tried = {at: runs for at in range(100, 140) if (runs := world.work(at, Outcome.RAISED))}
+    tried = {at: runs for at in range(100, 140) if (runs := world.work(at, RunOutcome.RAISED))}
     assert {runs[0][0] for runs in list(tried.values())[:3]} == {*"abc"}
     assert [len(runs) for runs in tried.values()] == [1] * 6
     assert len(world.work(200) + world.work(300)) == 1
@@ -243,7 +244,7 @@ def test_a_once_only_job_that_moves_before_its_attempt_has_not_failed():
     board.release(duty.job)
     boards.offer(spec, "b", kind=OnceDuty)
     assert boards.work(boards.now, None) == [("b", None)]
-    assert board.records[duty.job.name].result[2:5] == (Outcome.NONE, 0, "")
+    assert board.records[duty.job.name].result[2:5] == (RunOutcome.NONE, 0, "")
 
 
 def test_a_clock_beyond_the_last_period_causes_no_busy_loop():

@@ -10,7 +10,8 @@ import trio
 from trio_gossip._model.errors import ClusterStoppedError, LocalProtocolError
 from trio_gossip._util.exports import exported_from
 from trio_gossip._util.logs import get_logger
-from trio_gossip.services._jobs.duty import RECOVERED_SECONDS, retry_pause
+from trio_gossip.services._jobs.duty import retry_pause
+from trio_gossip.services._jobs.singleton import RECOVERED_SECONDS
 from trio_gossip.services._jobs.tables import ROWS_MAX
 
 if TYPE_CHECKING:
@@ -53,6 +54,7 @@ class AddedJobs:
         self._host = host
         self._jobs = jobs
         self._scopes: dict[bytes, trio.CancelScope] = {}
+        """The scope of each job's task. A removed job keeps its entry until that task has ended."""
         self._is_used = False
 
     def add(self, spec: JobSpec, function: Callable[[], Awaitable[Any]]) -> JobHandle:
@@ -68,17 +70,20 @@ class AddedJobs:
             raise ClusterStoppedError
         job = self._jobs.board.jobs.get(name)
         earlier = self._scopes.get(name)
-        is_called = job is not None and job.calls and not job.spec.is_added
-        if is_called or (earlier is not None and not earlier.cancel_called):
+        has_program_call = job is not None and job.calls and not job.spec.is_added
+        # A removed job can be added again at once, although its task is still ending.
+        is_added = earlier is not None and not earlier.cancel_called
+        if has_program_call or is_added:
             raise LocalProtocolError(f"this member already has the job {spec.key!r}")
         if len(self._scopes) >= ROWS_MAX and earlier is None:
             raise LocalProtocolError(f"a member can have at most {ROWS_MAX} jobs")
-        scope = self._scopes[name] = trio.CancelScope()
+        scope = trio.CancelScope()
+        self._scopes[name] = scope
 
         async def serve() -> None:
             with scope, suppress(ClusterStoppedError):
                 await self._serve(spec, function)
-            if self._scopes.get(name) is scope:
+            if self._scopes.get(name) is scope:  # the job may have been added again meanwhile
                 del self._scopes[name]
 
         def remove() -> None:
@@ -114,9 +119,11 @@ class AddedJobs:
         while True:
             try:
                 await self._jobs.serve(spec, call)
-            except Exception:  # it is logged
+            except Exception:  # the call has logged it
                 await self._host.check_running()
-                failures = 1 if trio.current_time() > began + RECOVERED_SECONDS else failures + 1
+                if trio.current_time() > began + RECOVERED_SECONDS:
+                    failures = 0  # the job had recovered, so the pauses start anew
+                failures += 1
                 with self._jobs.resting(spec):
                     await trio.sleep(retry_pause(failures))
             else:

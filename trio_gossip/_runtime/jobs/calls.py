@@ -11,16 +11,18 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 import trio
 
 from trio_gossip._model.errors import JobFailedError
-from trio_gossip._runtime.jobs.function import Threads, in_this_run
-from trio_gossip._runtime.jobs.pace import MANY_JOBS, PLACES_MAX, Place
+from trio_gossip._runtime.jobs.pace import MANY_JOBS, PLACES_MAX, PlaceInLine
 from trio_gossip._runtime.jobs.reports import Reports, describe_result, logging_mistakes
 from trio_gossip._runtime.jobs.run import RunState, as_current
+from trio_gossip._runtime.jobs.threads import Threads, in_this_run
 from trio_gossip._runtime.tracing import TRACING
 from trio_gossip._util.logs import get_logger
 from trio_gossip.services._jobs.board import Board
-from trio_gossip.services._jobs.duty import Duty, OnceDuty, SingletonDuty
+from trio_gossip.services._jobs.duty import Duty
+from trio_gossip.services._jobs.once import OnceDuty
 from trio_gossip.services._jobs.periodic import PeriodicDuty
-from trio_gossip.services._jobs.record import NO_FAILURE, TIME_MAX, Failure, Outcome
+from trio_gossip.services._jobs.record import NO_FAILURE, TIME_MAX, Failure, RunOutcome
+from trio_gossip.services._jobs.singleton import SingletonDuty
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -48,6 +50,11 @@ THREAD_SECONDS: Final = 0.5
 class JobCalls(ABC):
     """The calls of ``run_while_owner``, ``run_every``, ``run_cron`` and ``run_once``.
 
+    Args:
+        host: The member.
+        wall: The wall clock, in seconds.
+        has_tokens: Whether runs get fencing tokens. Otherwise their token is 0.
+
     Attributes:
         runs: The current run of each job.
         schedules: The duty of each periodic job.
@@ -55,12 +62,11 @@ class JobCalls(ABC):
         save: Writes the records to the store, if there is one.
     """
 
-    _has_tokens = True
-    _is_leaving = False
-
-    def __init__(self, host: Host, wall: Callable[[], float]) -> None:
+    def __init__(self, host: Host, wall: Callable[[], float], *, has_tokens: bool) -> None:
         self._host = host
         self._wall = wall
+        self._has_tokens = has_tokens
+        self._is_leaving = False
         self.board = Board(host.config.name, host.config.floor_silent, self._wall_us, self._notify)
         self.reports = Reports(host, self.wake)
         self.runs: dict[Job, RunState] = {}
@@ -71,10 +77,12 @@ class JobCalls(ABC):
         self._lines = {
             kind: trio.Semaphore(PLACES_MAX) for kind in (PeriodicDuty, OnceDuty, SingletonDuty)
         }
+        """The places in which the calls of each kind work; see ``pace.py``."""
         self._entrance = trio.Semaphore(PLACES_MAX)
-        self._had_many = False
+        self._has_warned_of_many = False
 
     def _wall_us(self) -> int:
+        """Return the wall clock in microseconds, within the range that a record can hold."""
         return min(max(0, round(1e6 * self._wall())), TIME_MAX - 1)
 
     @abstractmethod
@@ -95,45 +103,25 @@ class JobCalls(ABC):
     async def enter(self) -> None:
         """Let the member do its other work between new calls, if it has many jobs."""
         if self._is_crowded:
+            # This yields while it holds a slot, so PLACES_MAX calls enter in a pass of trio's loop.
             await self._entrance.acquire()
             self._entrance.release()
 
     async def _serve(self, spec: JobSpec, function: Callable[[], Awaitable[Any]]) -> Any:
         """Offer a job, and run it whenever it is due here, until the call is over."""
         await self._wait_for_cancelled_call(spec)
-        kind = PeriodicDuty if spec.schedule else OnceDuty if spec.is_once else SingletonDuty
+        kind = _duty_class(spec)
         with logging_mistakes(spec.key):
             duty = kind(self.board, spec, self.reports, trio.current_time())
-            result = None
         job = duty.job
-        place = Place(self._lines[kind])
+        place = PlaceInLine(self._lines[kind])
         if spec.schedule:
             self.schedules[job] = duty
-        if len(self.board.jobs) > MANY_JOBS and not self._had_many:
-            self._had_many = True
-            logger.warning(
-                "this member has more than %d jobs, so it may stall for a second, and runs that are"
-                " due together start late; use one job that loops over the work",
-                MANY_JOBS,
-            )
+        self._warn_of_many_jobs()
         try:
-            while not duty.is_over:
-                await trio.lowlevel.checkpoint_if_cancelled()
-                if self._is_crowded and not job.is_busy:
-                    await place.take()
-                await self._host.check_running()
-                changed = self._changed[job]
-                seconds = duty.advance(trio.current_time())
-                if duty.is_due:
-                    result = await self._run(duty, function, place)
-                elif not duty.is_over:
-                    self._release_if_idle(job)
-                    if not job.recorded:
-                        place.leave()
-                    with trio.move_on_after(max(0.0, min(seconds, place.keep()))):
-                        await changed.wait()
+            result = await self._follow(duty, function, place)
             if spec.is_once and self.save is not None:
-                await self.save()
+                await self.save()  # a success has to survive a crash right after the call
             if isinstance(duty, OnceDuty) and duty.has_failed:
                 self._give_up(duty, result)
             return result if spec.is_singleton else None
@@ -142,16 +130,53 @@ class JobCalls(ABC):
             self.schedules.pop(job, None)
             duty.close()
             self._release_if_idle(job)
-            self.signal(job)
+            self.signal(job)  # another call may be waiting to take or replace this one's turn
 
-    def _give_up(self, duty: OnceDuty, own_error: object) -> NoReturn:
-        """Log and raise the failure of a once-only job."""
-        cause = f"it is waiting for {duty.obstacle}"
-        if duty.obstacle is None:
-            cause = f"its last run {describe_result(self.board.records[duty.job.name].result)}"
-        error = JobFailedError(f"the once-only job {duty.spec.key!r} was given up: {cause}")
+    async def _follow(
+        self, duty: Duty, function: Callable[[], Awaitable[Any]], place: PlaceInLine
+    ) -> Any:
+        """Advance a duty until it is over, and return what its last run has returned."""
+        job = duty.job
+        result = None
+        while not duty.is_over:
+            await trio.lowlevel.checkpoint_if_cancelled()  # a cancelled call must start no run
+            # A job whose turn is taken is already under way, and need not wait in line again.
+            if self._is_crowded and not job.is_busy:
+                await place.take()
+            await self._host.check_running()
+            changed = self._changed[job]  # taken first, since advance() itself may cause a signal
+            seconds = duty.advance(trio.current_time())
+            if duty.is_due:
+                result = await self._run(duty, function, place)
+            elif not duty.is_over:
+                self._release_if_idle(job)
+                # The place is kept while a record awaits its acknowledgement. Otherwise all jobs
+                # would be announced before the first could run.
+                if not job.recorded:
+                    place.leave()
+                with trio.move_on_after(max(0.0, min(seconds, place.keep()))):
+                    await changed.wait()
+        return result
+
+    def _warn_of_many_jobs(self) -> None:
+        if len(self.board.jobs) > MANY_JOBS and not self._has_warned_of_many:
+            self._has_warned_of_many = True
+            logger.warning(
+                "this member has more than %d jobs, so it may stall for a second, and runs that are"
+                " due together start late; use one job that loops over the work",
+                MANY_JOBS,
+            )
+
+    def _give_up(self, duty: OnceDuty, last_result: object) -> NoReturn:
+        """Log and raise the failure of a once-only job, from the error of its last local run."""
+        if duty.obstacle is not None:
+            reason = f"it is waiting for {duty.obstacle}"
+        else:
+            reason = f"its last run {describe_result(self.board.records[duty.job.name].result)}"
+        error = JobFailedError(f"the once-only job {duty.spec.key!r} was given up: {reason}")
         logger.error("%s", error)
-        raise error from own_error if isinstance(own_error, Exception) else None
+        cause = last_result if isinstance(last_result, Exception) else None
+        raise error from cause
 
     async def _wait_for_cancelled_call(self, spec: JobSpec) -> None:
         """Wait until a cancelled call of the job has ended, so that a program can replace it."""
@@ -163,10 +188,14 @@ class JobCalls(ABC):
                     await self._changed[job].wait()
             await self._host.check_running()
             run = self.runs.get(job)
-            if waiting.cancelled_caught and not (run and run.stopping.is_set()):
+            # A run that was told to stop is awaited however long it takes. Any other call that is
+            # still there has not been cancelled, so the board is left to refuse the new one.
+            is_stopping = run is not None and run.stopping.is_set()
+            if waiting.cancelled_caught and not is_stopping:
                 return
 
     def _release_if_idle(self, job: Job) -> None:
+        """Release a job that has to move or has lost its last call, once no call has the turn."""
         if job.is_running and not job.is_busy and (job.is_stopping or not job.calls):
             self._release(job)
 
@@ -177,25 +206,27 @@ class JobCalls(ABC):
 
     # -- runs -----------------------------------------------------------------------------
 
-    async def _run(self, duty: Duty, function: Callable[[], Awaitable[Any]], place: Place) -> Any:
-        """Call the function once. Log its error, and return that unless the job is a singleton."""
+    async def _run(
+        self, duty: Duty, function: Callable[[], Awaitable[Any]], place: PlaceInLine
+    ) -> Any:
+        """Call the function once, and record how it has ended.
+
+        A singleton's value is returned, and its error raised. For any other job the error is
+        returned, or None. Every error is logged.
+        """
         host = self._host
         job = duty.job
         spec = duty.spec
         if self.save is not None and spec.schedule:  # or a restart could repeat the period
             await self.save()
-            if job.is_revoked or host.stopped:
-                return duty.abandon()
+            if job.is_revoked or host.stopped:  # the right to run was lost during the save
+                duty.abandon()
+                return None
         place.leave()
-        period = None if duty.period is None else duty.period / 1e6
-        run = self.runs[job] = RunState(spec, job if self._has_tokens else None, period)
-        outcome = Outcome.INTERRUPTED
+        run = self._begin_run(duty)
+        outcome = RunOutcome.INTERRUPTED
         failure = NO_FAILURE
         result = None
-        duty.begin(trio.current_time())
-        if spec.schedule:
-            host.bump("job_period")
-        self._start_span(run, spec, period)
         watch = partial(self._watch, duty, run)
         try:
             with run.scope, as_current(run):
@@ -205,19 +236,20 @@ class JobCalls(ABC):
             failure = Failure.of(error)
             result = error
             self._log_error(spec)
-            if spec.again and not (run.scope.cancel_called or self._is_leaving):
-                await trio.sleep(SIGNAL_SECONDS)
-            if spec.is_singleton or not (run.scope.cancel_called or self._is_leaving):
-                outcome = Outcome.RAISED
+            if spec.again and not self._is_interrupted(run):
+                await trio.sleep(SIGNAL_SECONDS)  # the member may be about to leave
             if spec.is_singleton:
+                outcome = RunOutcome.RAISED
                 raise
+            if not self._is_interrupted(run):
+                outcome = RunOutcome.RAISED
         finally:
             run.end()
             del self.runs[job]
-            if run.is_finished:
-                outcome = Outcome.SUCCEEDED
+            if run.is_finished:  # even after a timeout, the work is done
+                outcome = RunOutcome.SUCCEEDED
             elif run.has_timed_out:
-                outcome = Outcome.TIMED_OUT
+                outcome = RunOutcome.TIMED_OUT
             if run.span is not None:
                 run.span.end(outcome.name.lower(), result if failure != NO_FAILURE else None)
             duty.end(trio.current_time(), outcome, failure)
@@ -225,17 +257,35 @@ class JobCalls(ABC):
                 self._leave_thread(job.name, run.thread)
             self.signal(job)
         if isinstance(duty, SingletonDuty):
+            # A function that watches owners(), or was told to stop, may return with work left. That
+            # must not keep the key's owner from running the job.
             duty.may_be_final = not (run.checks_owners or run.scope.cancel_called)
             if run.defers_to_owner:
                 self.board.pass_on(job, to_owner=True)
         return result
+
+    def _begin_run(self, duty: Duty) -> RunState:
+        """Register and count the run that is due."""
+        spec = duty.spec
+        period = None if duty.period is None else duty.period / 1e6
+        run = RunState(spec, duty.job if self._has_tokens else None, period)
+        self.runs[duty.job] = run
+        duty.begin(trio.current_time())
+        if spec.schedule:
+            self._host.bump("job_period")
+        self._start_span(run, spec, period)
+        return run
+
+    def _is_interrupted(self, run: RunState) -> bool:
+        """Return whether an error of a run counts as an interruption, which may have caused it."""
+        return run.scope.cancel_called or self._is_leaving
 
     def _start_span(self, run: RunState, spec: JobSpec, period: float | None) -> None:
         tracer = TRACING.tracer
         if tracer is None:
             return
         if spec.is_singleton:
-            run.span = tracer.no_span()
+            run.span = tracer.no_span()  # its span would never end
         else:
             run.span = tracer.start_job(spec.key, self._host.config.name, period)
 
@@ -255,7 +305,8 @@ class JobCalls(ABC):
             text = "the periodic job %r raised an error; it runs again next period"
         elif spec.is_once:
             text = "the once-only job %r raised an error"
-            text += "" if spec.attempts or spec.timeout else "; it will be tried again"
+            if not (spec.attempts or spec.timeout):
+                text += "; it will be tried again"
         elif spec.is_added:
             text = "the job %r raised an error; this member offers it again after a pause"
         else:
@@ -268,11 +319,14 @@ class JobCalls(ABC):
         deadline = trio.current_time() + timeout
         while True:
             now = trio.current_time()
-            if now >= deadline and not run.stopping.is_set():
-                await self._time_out(duty, run, timeout)
-            deadline = deadline if now < deadline else math.inf
+            if now >= deadline:
+                if not run.stopping.is_set():  # a run that is already stopping is interrupted
+                    await self._time_out(duty, run, timeout)
+                deadline = math.inf
             now = trio.current_time()
-            if (until := min(now + max(duty.watch(now), 1e-6), deadline)) == math.inf:
+            seconds = max(duty.watch(now), 1e-6)  # the clock has to advance between two checks
+            until = min(now + seconds, deadline)
+            if until == math.inf:
                 return
             await trio.sleep_until(until)
 
@@ -281,7 +335,7 @@ class JobCalls(ABC):
         run.has_timed_out = True
         run.stop()
         self.reports.timed_out(run.key, seconds)
-        self.board.insist(duty.job, is_working=False)
+        self.board.insist(duty.job, is_working=False)  # a hung loop keeps the job only until now
         duty.time_out(trio.current_time())
         if isinstance(duty, OnceDuty):
             duty.check_limits(trio.current_time())
@@ -297,8 +351,10 @@ class JobCalls(ABC):
             await trio.sleep(max(self._host.config.job_patience, 1.0))
             self.reports.stuck(run.key)
             run.cancel_again()
-            has_successor = job.spec.is_once or self.board.rivals.successors(job)
-            if run.has_timed_out and run.thread is not None and has_successor:
+            # A thread cannot be cancelled. Ending the wait for it lets another member take the job
+            # over, or lets a once-only call go on without its thread.
+            can_go_on = job.spec.is_once or self.board.rivals.successors(job)
+            if run.has_timed_out and run.thread is not None and can_go_on:
                 run.thread_scope.cancel()
 
     def stop(self, job: Job) -> None:
@@ -309,8 +365,11 @@ class JobCalls(ABC):
             run.stop()
 
     def _notify(self, job: Job) -> None:
-        is_over = job.spec.is_once and self.board.records[job.name].is_done
-        if job.is_revoked or is_over or (job.is_stopping and job.spec.is_singleton):
+        """Act on a change that the board reports."""
+        has_succeeded = job.spec.is_once and self.board.records[job.name].is_done
+        # A handover cancels only a singleton. It waits for the end of any other run.
+        is_moving_singleton = job.is_stopping and job.spec.is_singleton
+        if job.is_revoked or has_succeeded or is_moving_singleton:
             self.stop(job)
         self.signal(job)
 
@@ -325,3 +384,9 @@ class JobCalls(ABC):
             run.stop()
             run.thread_scope.cancel()
         self.wake_calls()
+
+
+def _duty_class(spec: JobSpec) -> type[PeriodicDuty | OnceDuty | SingletonDuty]:
+    if spec.schedule:
+        return PeriodicDuty
+    return OnceDuty if spec.is_once else SingletonDuty

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -16,7 +17,8 @@ from trio_gossip._runtime.jobs.reports import describe_result
 from trio_gossip.codec import DecodeError
 from trio_gossip.services._jobs.job import tag_text
 from trio_gossip.services._jobs.periodic import PeriodicDuty
-from trio_gossip.services._jobs.record import Outcome, decode_record_untrusted, encode_record
+from trio_gossip.services._jobs.record import RunOutcome
+from trio_gossip.services._jobs.record_codec import decode_record_untrusted, encode_record
 from trio_gossip.services._jobs.wire import RUNS, job_name, split_name
 
 if TYPE_CHECKING:
@@ -26,7 +28,6 @@ if TYPE_CHECKING:
     from trio_gossip._runtime.rpc.client import RpcClient
     from trio_gossip._runtime.rpc.server import Question, RpcServer
     from trio_gossip.services._jobs.job import Tag
-    from trio_gossip.services._jobs.record import Record
 
 TRIGGER: Final = "trio-gossip trigger job"
 """Name of the built-in RPC handler that runs a periodic job now."""
@@ -42,6 +43,10 @@ responded learn of it later.
 _RETRY_SECONDS: Final = 0.05
 _WITHDRAWAL_SECONDS: Final = 0.5
 
+# The responses to a trigger that are not a record.
+_NOT_RUN: Final = b""
+_NO_SCHEDULE: Final = b"\0"
+
 
 class JobCommands:
     """Both ends of ``trigger_job``, and ``forget_job``."""
@@ -56,10 +61,7 @@ class JobCommands:
 
     async def find(self, key: str, tag: Tag) -> bytes:
         """Return the name of a known job. The tag may be left out if the key has only one."""
-        for _ in range(2):  # so the task of a job that was just added has begun, in any order
-            await trio.lowlevel.checkpoint()
-        await self._jobs.enter()  # behind the calls that have begun to offer their jobs
-        await trio.lowlevel.checkpoint()  # those of the same pass may come later
+        await self._wait_for_new_offers()
         await self._host.check_running()
         if self._jobs.ranked:
             raise LocalProtocolError(f"wire={self._host.config.wire!r} keeps no records of jobs")
@@ -69,16 +71,25 @@ class JobCommands:
         names = {*board.jobs, *board.tables.by_job, *filter(self._has_history, board.records.held)}
         if exact in names:
             return exact
-        found = sorted(name for name in names if tag is None and split_name(name)[0] == key)
+        found = sorted(name for name in names if tag is None and split_name(name).key == key)
         if len(found) > 1:
-            tags = ", ".join(split_name(name)[1] for name in found)
+            tags = ", ".join(split_name(name).tag for name in found)
             raise LocalProtocolError(f"several jobs have the key {key!r}; give a tag: {tags}")
         if not found:
             with_tag = f" with the tag {tag_text(tag)}" if tag else ""
             raise LocalProtocolError(f"there is no job {key!r}{with_tag}")
         return found[0]
 
+    async def _wait_for_new_offers(self) -> None:
+        """Let the jobs that the program has just added reach the board, which they do in a task."""
+        # Trio runs the tasks of one pass in any order, so it takes two passes to be sure.
+        for _ in range(2):
+            await trio.lowlevel.checkpoint()
+        await self._jobs.enter()  # with many jobs, wait in line behind those calls
+        await trio.lowlevel.checkpoint()  # calls that entered in the same pass may run after us
+
     def _has_history(self, name: bytes) -> bool:
+        """Return whether a job's record says more than that the job was forgotten."""
         record = self._board.records[name]
         return not record.forgotten or record.newest > record.forgotten
 
@@ -87,7 +98,7 @@ class JobCommands:
     async def trigger(self, name: bytes) -> None:
         """Have the runner run a periodic job, and wait for the run; see ``Cluster.trigger_job``."""
         board = self._board
-        key = split_name(name)[0]
+        key = split_name(name).key
         with trio.move_on_after(max(self._host.config.job_patience, 1.0)) as searching:
             while True:
                 if name not in board.jobs and name not in board.tables.by_job:
@@ -95,23 +106,29 @@ class JobCommands:
                 if (job := board.jobs.get(name)) is not None and job.spec.schedule is None:
                     raise _unscheduled(key)
                 if (runner := self._runner(name)) is not None:
-                    deadline, searching.deadline = searching.deadline, float("inf")
-                    if response := await self._ask(runner, name):
-                        return self._read(runner, name, response)
+                    # The deadline limits the search for a runner, and must not cut a run short.
+                    deadline = searching.deadline
+                    searching.deadline = math.inf
+                    response = await self._ask(runner, name)
+                    if response != _NOT_RUN:
+                        self._read(runner, name, response)
+                        return
                     searching.deadline = deadline
                 await trio.sleep(_RETRY_SECONDS)
                 await self._host.check_running()
         raise JobFailedError(f"the job {key!r} was not run, because it has no runner")
 
     def _runner(self, name: bytes) -> Member | None:
+        """Return the member that runs a job. A removed member may only be holding its lease."""
         if (job := self._board.jobs.get(name)) is not None and job.is_running:
             return self._host.engine.local
-        claims = self._board.tables.claimants.get(name, {}).items()
-        found = (p.member for p, row in claims if row.flags & RUNS and p.leased_until is None)
-        return next(found, None)
+        for peer, row in self._board.tables.claimants.get(name, {}).items():
+            if row.flags & RUNS and peer.leased_until is None:
+                return peer.member
+        return None
 
     async def _ask(self, runner: Member, name: bytes) -> bytes:
-        """Return the runner's response, or nothing if the run has certainly not begun."""
+        """Return the runner's response, or ``_NOT_RUN`` if the run has certainly not begun."""
         try:
             return await self._client.ask(runner, TRIGGER, name)
         except QuestionRefusedError as error:
@@ -122,33 +139,43 @@ class JobCommands:
             if error.may_have_begun:
                 text = f"the job may or may not have run, because its runner was lost: {error}"
                 raise JobFailedError(text) from None
-        return b""
+        return _NOT_RUN
 
     def _read(self, runner: Member, name: bytes, response: bytes) -> None:
-        key = split_name(name)[0]
-        if response == b"\0":
+        """Take the record from a runner's response, and raise unless the run has succeeded."""
+        key = split_name(name).key
+        if response == _NO_SCHEDULE:
             raise _unscheduled(key)
         try:
             record = decode_record_untrusted(response)
         except DecodeError:
             raise JobFailedError(f"{runner.name} has sent a malformed outcome") from None
         self._board.tables.learn(name, record)
-        if record.result.outcome is not Outcome.SUCCEEDED:
+        if record.result.outcome is not RunOutcome.SUCCEEDED:
             text = f"the run of the job {key!r} on {runner.name} {describe_result(record.result)}"
             raise JobFailedError(text)
 
     async def _respond(self, question: Question) -> bytes:
-        """Respond with the record after the run, a zero for another kind of job, or nothing."""
+        """Run a job on request, and respond with its record after the run."""
         job = self._board.jobs.get(question.payload)
-        ended = trio.Event()
-        records = list["Record"]()
-        if job is not None and job.spec.schedule is None:
-            return b"\0"
-        if job is None or not isinstance(duty := self._jobs.schedules.get(job), PeriodicDuty):
-            return b""
+        if job is None:
+            return _NOT_RUN
+        if job.spec.schedule is None:
+            return _NO_SCHEDULE
+        duty = self._jobs.schedules.get(job)
+        if not isinstance(
+            duty, PeriodicDuty
+        ):  # the call has ended, but the job is not released yet
+            return _NOT_RUN
 
-        def on_end(outcome: Outcome) -> None:
-            records.extend([self._board.records[job.name]] * (outcome is not Outcome.NONE))
+        ended = trio.Event()
+        response = _NOT_RUN
+
+        def on_end(outcome: RunOutcome) -> None:
+            nonlocal response
+            # The record is read now, since the next run may change it before this task resumes.
+            if outcome is not RunOutcome.NONE:
+                response = encode_record(self._board.records[job.name])
             ended.set()
 
         duty.trigger(on_end)
@@ -157,7 +184,7 @@ class JobCommands:
             await ended.wait()
         finally:
             duty.cancel_trigger(on_end)
-        return b"".join(map(encode_record, records))
+        return response
 
     # -- forgetting a job -----------------------------------------------------------------
 
@@ -170,10 +197,12 @@ class JobCommands:
                 await trio.sleep(_RETRY_SECONDS)
                 await self._host.check_running()
         members = [peer.member.name for peer in board.tables.by_job.get(name, ())]
-        if members := sorted(members + [self._host.config.name] * (name in board.jobs)):
-            more = f" and {len(members) - 1} more" if members[1:] else ""
+        if name in board.jobs:
+            members.append(self._host.config.name)
+        if members:
+            more = f" and {len(members) - 1} more" if len(members) > 1 else ""
             raise LocalProtocolError(
-                f"the job {split_name(name)[0]!r} is still offered by {members[0]}{more}"
+                f"the job {split_name(name).key!r} is still offered by {min(members)}{more}"
             )
         board.forget(name)
         jobs.wake()

@@ -54,12 +54,14 @@ class Cron(Schedule):
             ) from None
         self._zone = _find_zone(zone)
         if own_zone is not None:
-            if str(self._zone) not in ("UTC", own_zone):
+            if str(self._zone) not in ("UTC", own_zone):  # UTC is the default, so it is no conflict
                 raise LocalProtocolError(f"{expression!r} names another time zone than tz={zone!s}")
             self._zone = _find_zone(own_zone)
         super().__init__(ascii(f"{' '.join(fields)} {self._zone}"))
-        self.doubt = (step := oversized_step(fields)) and f"in {expression!r}, {step}"
+        step = oversized_step(fields)
+        self.doubt = None if step is None else f"in {expression!r}, {step}"
         self._last = (TIME_MAX, TIME_MAX)
+        """The time that was last asked for, and the first matching minute after it."""
         # cronsim applies Debian's rules only to five fields, so the seconds are evaluated apart.
         self._minutes = " ".join(fields[-5:])
         self._seconds = _seconds_of(fields[0]) if len(fields) == 6 else (0,)
@@ -68,11 +70,15 @@ class Cron(Schedule):
 
     def after(self, time: int) -> int:
         """See :class:`Schedule`."""
+        # Find the first matching minute whose last matching second is still to come.
         minute = self._minute_after(time - self._seconds[-1] * _SECOND)
-        times = (minute + second * _SECOND for second in self._seconds)
-        return min(next((each for each in times if each > time), TIME_MAX), TIME_MAX)
+        for second in self._seconds:
+            if (start := minute + second * _SECOND) > time:
+                return min(start, TIME_MAX)
+        return TIME_MAX
 
     def _minute_after(self, time: int) -> int:
+        """Return the first matching minute after a time. An answer holds until that minute."""
         asked, found = self._last
         if not asked <= time < found:
             found = _match_after(self._minutes, self._zone, max(time, -_MINUTE) // _SECOND)
@@ -87,6 +93,7 @@ def _check(expression: str) -> None:
 
 @lru_cache(maxsize=64)
 def _seconds_of(field: str) -> tuple[int, ...]:
+    """Return the seconds of a minute that a field matches, in order."""
     seconds = CronSim(f"{field} * * * * *", datetime.fromtimestamp(59, UTC))
     return tuple(sorted({next(seconds).second for _ in range(60)}))
 
@@ -95,9 +102,9 @@ def _seconds_of(field: str) -> tuple[int, ...]:
 def _match_after(expression: str, zone: tzinfo, second: int) -> int:
     """Return the first match after a second. Jobs that are due together all ask for the same."""
     matches = CronSim(expression, datetime.fromtimestamp(second, UTC).astimezone(zone))
-    times = (round(each.timestamp()) for each in matches)
+    times = (round(match.timestamp()) for match in matches)
     # In the second pass of a repeated hour, cronsim returns times of the first pass.
-    return next((each * _SECOND for each in times if each > second), TIME_MAX)
+    return next((time * _SECOND for time in times if time > second), TIME_MAX)
 
 
 def _find_zone(zone: object) -> tzinfo:
@@ -118,11 +125,19 @@ def _find_zone(zone: object) -> tzinfo:
 @lru_cache(maxsize=1024)
 def describe_schedule(text: str) -> tuple[str | None, str | None]:
     """Return a schedule in words and its time zone, given its text. A peer may have sent that."""
+    # The text of an interval is its length in microseconds.
     if text.isascii() and text.isdigit() and (seconds := int(text) / 1e6):
-        unit, size = next((each for each in _UNITS if not seconds % each[1]), ("second", 1))
-        count = seconds / size
-        return f"Every {unit}" if count == 1 else f"Every {count:.12g} {unit}s", "UTC"
+        return _describe_interval(seconds), "UTC"
+    # The text of a cron schedule is its expression and its zone, in quotes.
     expression, _, zone = text[1:-1].rpartition(" ")
     with suppress(Exception):  # cronsim has no words for some expressions that it can evaluate
         return CronSim(expression, datetime.fromtimestamp(0, UTC)).explain(), zone
     return expression or None, zone or None
+
+
+def _describe_interval(seconds: float) -> str:
+    """Return an interval in words, in the largest unit that divides it."""
+    units = ((unit, size) for unit, size in _UNITS if seconds % size == 0)
+    unit, size = next(units, ("second", 1))
+    count = seconds / size
+    return f"Every {unit}" if count == 1 else f"Every {count:.12g} {unit}s"

@@ -38,7 +38,9 @@ class JobsDrain:
         self._draining = draining
         self._readiness = readiness
         self._timer: trio.CancelScope | None = None
+        """The scope of the task that cancels the runs near the end of the drain."""
         self._is_one_enough = False
+        """Whether ``RECORDS_SECONDS`` have passed, so that one peer's acknowledgement will do."""
         self._is_flushed = False
         """Whether the final flush has succeeded. A member that turns up later is owed the records
         too, but nothing waits for it, so its copies do not count as cut off."""
@@ -53,6 +55,7 @@ class JobsDrain:
         return sum(job.spec.key not in exempt for job in self._jobs.board.running)
 
     def _count(self) -> int:
+        """Return the number of records that the drain still has to deliver."""
         if self._is_flushed or not self._jobs.service.is_used:
             return 0
         self._jobs.sync_members()
@@ -67,11 +70,14 @@ class JobsDrain:
         if waiting_for_all.cancelled_caught:
             self._is_one_enough = True
             await self._draining.wait_until(lambda: not self._count())
+        # Work in progress may still change a record, so this flush is then not the final one.
         self._is_flushed = not (self._draining.is_working or self._count())
 
     def _readiness_changed(self) -> None:
+        """Start the timer of the runs when the member leaves, and undo the drain if it stays."""
         is_leaving = Hold.LEAVING in self._readiness
-        self._is_flushed &= is_leaving
+        if not is_leaving:
+            self._is_flushed = False
         if self._timer is not None and not is_leaving:
             self._timer.cancel()
             self._timer = None
@@ -85,6 +91,7 @@ class JobsDrain:
     async def _stop_runs(self, scope: trio.CancelScope) -> None:
         with scope:
             await trio.sleep(RUN_SHARE * self._host.config.drain_timeout)
+            # Singletons were told to stop when the member began to leave.
             self._stopped = [job for job in self._jobs.runs if not job.spec.is_singleton]
             for job in self._stopped:
                 self._jobs.stop(job)

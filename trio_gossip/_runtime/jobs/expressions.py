@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import Final
+from typing import Final, NamedTuple
 
 _NICKNAMES: Final = {
     "@YEARLY": "0 0 1 1 *",
@@ -17,11 +17,27 @@ _NICKNAMES: Final = {
 _DAYS: Final = ("SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT")
 _MONTHS: Final = "JAN FEB MAR APR MAY JUN JUL AUG SEP OCT NOV DEC"
 _NUMBERS: Final = {name: n for n, name in (*enumerate(_DAYS), *enumerate(_MONTHS.split(), 1))}
-_FIELDS: Final = ("second", "minute", "hour", "day of the month", "month", "day of the week")
-_SIZES: Final = (60, 60, 24, 31, 12, 7)
-_FIRSTS: Final = (0, 0, 0, 1, 1, 0)
 _ZONE: Final = re.compile(r"(?:CRON_)?TZ=['\"]?([^\s'\"]*)['\"]?\s+", re.IGNORECASE)
 _NUMBERED_DAY: Final = re.compile(r"(?:^|[,-])\d")
+
+
+class _Field(NamedTuple):
+    """A field of an expression, with its lowest value and the number of its values."""
+
+    name: str
+    first: int
+    size: int
+
+
+_WEEKDAY: Final = _Field("day of the week", 0, 7)
+_FIELDS: Final = (
+    _Field("second", 0, 60),  # an expression of five fields lacks this one
+    _Field("minute", 0, 60),
+    _Field("hour", 0, 24),
+    _Field("day of the month", 1, 31),
+    _Field("month", 1, 12),
+    _WEEKDAY,
+)
 
 
 def translate(expression: str) -> tuple[list[str], str | None]:
@@ -30,11 +46,37 @@ def translate(expression: str) -> tuple[list[str], str | None]:
     Raises:
         ValueError: The expression has no such form. The message is a short phrase.
     """
-    text = expression.strip().removeprefix("\ufeff")
+    text = expression.strip().removeprefix("\ufeff")  # a byte order mark
     zone = None
     if match := _ZONE.match(text):
-        text, zone = text[match.end() :], match[1]
-    text = text.upper()
+        zone = match[1]
+        text = text[match.end() :]
+    fields, has_year = _split(text.upper())
+    *times, day, month, weekday = fields
+    if re.search(r"\dW|L-", day):
+        raise ValueError("of the forms with W and L, the day of the month can be only L and LW")
+
+    # Quartz and EventBridge count from Sunday as 1. Spring writes Quartz's form, but counts from 0.
+    if has_year:
+        weekday = _from_quartz(weekday)
+    elif len(fields) == 6 and day == "?" and _NUMBERED_DAY.search(weekday):
+        raise ValueError("Quartz and Spring number the days differently, so write MON to SUN")
+    # The last Friday, FRIL, becomes 5L.
+    weekday = re.sub(f"({'|'.join(_DAYS)})(?=L)", lambda name: str(_NUMBERS[name[0]]), weekday)
+    if day == "?":
+        day = "*"
+    if weekday == "?":
+        weekday = "*"
+
+    translated = [
+        ",".join(_unwrapped(term, field) for term in terms.split(","))
+        for terms, field in zip([*times, day, month, weekday], _FIELDS[-len(fields) :], strict=True)
+    ]
+    return translated, zone
+
+
+def _split(text: str) -> tuple[list[str], bool]:
+    """Return the five or six fields of an expression in upper case, and whether a year followed."""
     if text.startswith(("@EVERY", "RATE(")):
         raise ValueError("add_every and run_every take an interval")
     if text == "@REBOOT":
@@ -42,30 +84,29 @@ def translate(expression: str) -> tuple[list[str], str | None]:
     if text.startswith("@") and text not in _NICKNAMES:
         raise ValueError(f"the nicknames are {', '.join(_NICKNAMES).lower()}")
     is_wrapped = text.startswith("CRON(") and text.endswith(")")
-    fields = (text[5:-1] if is_wrapped else _NICKNAMES.get(text, text)).split()
+    if is_wrapped:
+        fields = text.removeprefix("CRON(").removesuffix(")").split()
+    else:
+        fields = _NICKNAMES.get(text, text).split()
     # EventBridge has a year and no second. Its "?" is where Quartz has the hour or the month.
-    has_year = len(fields) == 7 or (len(fields) == 6 and (is_wrapped or "?" in fields[2::2]))
-    if has_year and fields.pop() not in "*?":
-        raise ValueError("a job cannot be limited to some years, so the year must be *")
+    is_event_bridge = len(fields) == 6 and (is_wrapped or "?" in (fields[2], fields[4]))
+    has_year = is_event_bridge or len(fields) == 7
+    if has_year:
+        year = fields.pop()
+        if year not in "*?":
+            raise ValueError("a job cannot be limited to some years, so the year must be *")
     if len(fields) not in (5, 6):
         raise ValueError(f"it has {len(fields)} fields")
-    *times, day, month, weekday = fields
-    if re.search(r"\dW|L-", day):
-        raise ValueError("of the forms with W and L, the day of the month can be only L and LW")
-    # Quartz and EventBridge count from Sunday as 1. Spring writes Quartz's form, but counts from 0.
-    if (has_year or (len(fields) == 6 and day == "?")) and _NUMBERED_DAY.search(weekday):
-        if not has_year:
-            raise ValueError("Quartz and Spring number the days differently, so write MON to SUN")
+    return fields, has_year
+
+
+def _from_quartz(weekday: str) -> str:
+    """Translate the days of the week from the form of Quartz and EventBridge."""
+    if _NUMBERED_DAY.search(weekday):
+        # A number after "/" or "#" is a step or a week, and not a day.
         weekday = re.sub(r"(?<![/#\d])\d+", _from_sunday, weekday)
-    if has_year:  # their week ends on Saturday, so "MON/2" does not reach Sunday
-        weekday = re.sub(r"(?<![^,])(\w+)/", r"\1-6/", weekday)
-    weekday = re.sub(f"({'|'.join(_DAYS)})(?=L)", lambda name: str(_NUMBERS[name[0]]), weekday)
-    day, weekday = ("*" if each == "?" else each for each in (day, weekday))
-    fields = [*times, day, month, weekday]
-    return [
-        ",".join(_unwrapped(term, index) for term in field.split(","))
-        for index, field in enumerate(fields, len(_FIELDS) - len(fields))
-    ], zone
+    # Their week ends on Saturday, so "MON/2" becomes "MON-6/2", which does not reach Sunday.
+    return re.sub(r"(?<![^,])(\w+)/", r"\1-6/", weekday)
 
 
 def _from_sunday(match: re.Match[str]) -> str:
@@ -74,28 +115,32 @@ def _from_sunday(match: re.Match[str]) -> str:
     return str(int(match[0]) - 1)
 
 
-def _unwrapped(term: str, index: int) -> str:
+def _unwrapped(term: str, field: _Field) -> str:
     """Split a range that passes the end of its field, such as ``FRI-MON`` or the hours ``22-2``."""
     match = re.fullmatch(r"(\d+|[A-Z]{3})-(\d+|[A-Z]{3})", term)
     if match is None:
         return term
-    start, stop = (int(it) if it.isdigit() else _NUMBERS.get(it, 0) for it in match.groups())
-    least = _FIRSTS[index]
-    most = _FIRSTS[index] + _SIZES[index] - 1
-    if start <= stop:
+    start, stop = match.groups()
+    if _number(start) <= _number(stop):
         return term
-    if _FIELDS[index] == "day of the week" and start == 7:  # Sunday is 0 and 7
-        return f"0-{match[2]}"
-    return f"{match[1]}-{most},{least}-{match[2]}"
+    if field is _WEEKDAY and _number(start) == 7:  # Sunday is 0 and 7
+        return f"0-{stop}"
+    last = field.first + field.size - 1
+    return f"{start}-{last},{field.first}-{stop}"
+
+
+def _number(value: str) -> int:
+    """Return the number of a value. An unknown name is left for cronsim to refuse."""
+    return int(value) if value.isdigit() else _NUMBERS.get(value, 0)
 
 
 def oversized_step(fields: list[str]) -> str | None:
     """Return a phrase on a step that is larger than its field, if valid fields have one."""
-    for field, name, size in zip(fields[::-1], _FIELDS[::-1], _SIZES[::-1], strict=False):
-        for step in map(int, re.findall(r"/(\d+)", field)):
-            if step > size:
+    for terms, field in zip(reversed(fields), reversed(_FIELDS), strict=False):
+        for step in map(int, re.findall(r"/(\d+)", terms)):
+            if step > field.size:
                 return (
-                    f"the step {step} exceeds the {size} values of the {name}, so only the first of"
-                    " them matches; add_every and run_every take any interval"
+                    f"the step {step} exceeds the {field.size} values of the {field.name}, so only"
+                    " the first of them matches; add_every and run_every take any interval"
                 )
     return None

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import inspect
-import threading
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext, suppress
+from contextlib import contextmanager
 from functools import partial
 from types import AsyncGeneratorType, GeneratorType
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
-
-import trio
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 from trio_gossip._process.django_connections import releasing_connections
 from trio_gossip._process.job_frames import is_program_ending, needs_loop_for_result
@@ -20,94 +17,14 @@ from trio_gossip._util.signatures import signature_of
 
 if TYPE_CHECKING:
     from collections.abc import Generator
-    from concurrent.futures import Future
     from contextvars import Context
 
-    from trio_gossip._runtime.jobs.run import RunState
+    from trio_gossip._runtime.jobs.threads import Threads
 
 logger = get_logger("trio_gossip.jobs")
 
 InLoop: TypeAlias = Callable[[Callable[[], Any]], Awaitable[Any]]
 """Runs :func:`await_outcome` with a function in the program's event loop."""
-
-THREADS_MAX: Final = 64
-"""Maximum number of scheduled and once-only jobs whose plain functions run at once on one member.
-Further runs wait, and that counts towards their ``timeout``.
-"""
-
-
-def in_this_run(function: Callable[[], None]) -> Callable[[object], None]:
-    """Return a thread-safe done callback that schedules ``function`` in the current trio run."""
-    token = trio.lowlevel.current_trio_token()
-
-    def call(_: object) -> None:
-        with suppress(trio.RunFinishedError):
-            token.run_sync_soon(function)
-
-    return call
-
-
-class Threads:
-    """The threads in which a member runs plain functions.
-
-    Attributes:
-        waiting: Returns a block that lasts while a thread works. The test kit holds its clock then.
-    """
-
-    def __init__(self) -> None:
-        self.waiting: Callable[[], AbstractAsyncContextManager[object]] = nullcontext
-        self._limiter = trio.CapacityLimiter(THREADS_MAX)
-
-    async def call(self, run: RunState, function: Callable[[], Any]) -> Any:
-        """Call a function in a thread, and wait for it even when cancelled."""
-        from concurrent.futures import Future  # only a plain function needs it
-
-        ended: Future[Any] = Future()
-
-        def work() -> None:
-            if ended.set_running_or_notify_cancel():
-                try:
-                    ended.set_result(function())
-                except Exception as error:
-                    ended.set_exception(error)
-                except BaseException as error:  # it must not stop the member
-                    ended.set_exception(RuntimeError(f"the function raised {error!r}"))
-
-        is_endless = run.is_singleton
-        limiter = trio.CapacityLimiter(1) if is_endless else self._limiter
-        returned = threading.Event()
-        if is_endless and self.waiting is not nullcontext:
-            trio.lowlevel.spawn_system_task(self._wait_briefly, returned)
-        try:
-            async with nullcontext() if is_endless else self.waiting():
-                await trio.to_thread.run_sync(work, abandon_on_cancel=True, limiter=limiter)
-        except trio.Cancelled:
-            if ended.cancel() or not await self._outlast(run, ended):
-                raise
-            run.received.clear()  # no cancellation has reached the thread
-        except KeyboardInterrupt:  # trio raises it in the main task, and cancels nothing
-            run.stop()
-            if not ended.cancel() and await self._outlast(run, ended) and not ended.exception():
-                run.is_finished = not (run.has_given_up or hasattr(ended.result(), "__await__"))
-            raise
-        finally:
-            returned.set()
-        return ended.result()
-
-    async def _wait_briefly(self, returned: threading.Event) -> None:
-        """Hold the kit's clock long enough for a singleton's thread to return an awaitable."""
-        async with self.waiting():
-            await trio.to_thread.run_sync(returned.wait, 0.25, abandon_on_cancel=True)
-
-    async def _outlast(self, run: RunState, thread: Future[Any]) -> bool:
-        """Wait for the thread of a cancelled run. Return False if the run has given up on it."""
-        run.stopping.set()
-        run.thread, ended = thread, trio.Event()
-        thread.add_done_callback(in_this_run(ended.set))
-        with run.thread_scope:
-            async with self.waiting():
-                await ended.wait()
-        return thread.done()
 
 
 class JobFunction:
@@ -135,6 +52,7 @@ class JobFunction:
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError(f"{_name(function)} is a generator, so calling it would do nothing")
         self._function = partial(function, *args)
+        # An object with an async __call__ counts as an async function too.
         forms = self._function, type(self._function.func).__call__
         self._is_async = any(map(inspect.iscoroutinefunction, forms))
         self._threads = threads
@@ -174,7 +92,9 @@ class JobFunction:
             )
             self._is_async = True
             return await self._in_loop(self._function)
-        return await self._in_loop(lambda: result) if hasattr(result, "__await__") else result
+        if hasattr(result, "__await__"):  # as from a lambda that calls an async function
+            return await self._in_loop(lambda: result)
+        return result
 
     def _call_in_thread(self) -> Any:
         with in_context(self._context):
@@ -186,7 +106,7 @@ class JobFunction:
             result = _check_result(self._function())
             if hasattr(result, "__await__") and self._in_loop is None:
                 if inspect.iscoroutine(result):
-                    result.close()
+                    result.close()  # or Python would warn that it was never awaited
                 raise TypeError("a blocking member has no event loop to await the result")
             return result
 
@@ -195,8 +115,9 @@ class JobFunction:
 def in_context(context: Context | None) -> Generator[None]:
     """Set the variables of the context in which a job was offered, but keep the current run."""
     run = CURRENT_JOB.get()
-    for variable, value in context.items() if context else ():
-        variable.set(value)
+    if context is not None:
+        for variable, value in context.items():
+            variable.set(value)
     with as_current(run):
         yield
 
@@ -230,11 +151,16 @@ def _running() -> Generator[None]:
     try:
         yield
     except (SystemExit, BaseExceptionGroup) as caught:  # a nursery wraps the exit of its task
-        error: Any
-        error, others = BaseExceptionGroup("", [caught]).split(SystemExit)
-        while error is not None and not isinstance(error, SystemExit):
-            error = error.exceptions[0]
-        if error is None or not run.outlives_exit or is_program_ending(error):
+        exits, others = BaseExceptionGroup("", [caught]).split(SystemExit)
+        if exits is None or not run.outlives_exit:
+            raise
+        error = _first_exit(exits)
+        if is_program_ending(error):  # as when a signal handler has raised it, and not the function
             raise
         if error.code not in (0, None) or others is not None:
             raise RuntimeError(f"the function called sys.exit({error.code!r})") from caught
+
+
+def _first_exit(exits: BaseExceptionGroup[SystemExit]) -> SystemExit:
+    first = exits.exceptions[0]
+    return first if isinstance(first, SystemExit) else _first_exit(first)

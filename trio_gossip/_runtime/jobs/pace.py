@@ -26,14 +26,15 @@ can then stall the process for a second, and runs that are due together start se
 """
 
 
-class Place:
-    """One call's right to work."""
+class PlaceInLine:
+    """One call's place among the ``PLACES_MAX`` calls that may work at once."""
 
     __slots__ = ("_line", "_until")
 
     def __init__(self, line: trio.Semaphore) -> None:
         self._line = line
         self._until: float | None = None
+        """The time until which the call may keep its place, or None while it has none."""
 
     async def take(self) -> None:
         """Wait for a place, unless the call has one.

@@ -23,10 +23,8 @@ if TYPE_CHECKING:
 class RankedCalls(JobCalls):
     """The calls that offer jobs on a member that goes by rank alone."""
 
-    _has_tokens = False
-
     def __init__(self, host: Host, wall: Callable[[], float], ownership: Ownership) -> None:
-        super().__init__(host, wall)
+        super().__init__(host, wall, has_tokens=False)
         self._ownership = ownership
 
     def wake(self) -> None:
@@ -39,10 +37,11 @@ class RankedCalls(JobCalls):
             await self._host.check_running()
             with self._ownership.until_owner_changes(spec) as is_ours:
                 if not is_ours:
-                    await trio.sleep_forever()
+                    await trio.sleep_forever()  # a change of owner cancels the block
                 if spec.name not in self.board.jobs:  # other owners may have run the periods since
                     self.board.records.forget(spec.name)
                 me = self._host.engine.local
                 now = trio.current_time()
                 self.board.set_members([me], lambda _: True, now, is_isolated=False)
+                # The ownership has checked the majority, which a board without peers never has.
                 return await self._serve(attrs.evolve(spec, majority_of=0), function)

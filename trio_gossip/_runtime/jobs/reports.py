@@ -11,7 +11,7 @@ import trio
 from trio_gossip._model.errors import ClusterStoppedError
 from trio_gossip._util.logs import get_logger
 from trio_gossip.engine.outputs import Remark
-from trio_gossip.services._jobs.record import TIME_MAX, Outcome
+from trio_gossip.services._jobs.record import TIME_MAX, RunOutcome
 from trio_gossip.services._jobs.wire import split_name
 
 if TYPE_CHECKING:
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from trio_gossip._runtime.host import Host
     from trio_gossip.services._jobs.job import Job
-    from trio_gossip.services._jobs.record import Record, Result
+    from trio_gossip.services._jobs.record import JobRecord, Result
 
 logger = get_logger("trio_gossip.jobs")
 
@@ -35,10 +35,19 @@ _EPOCH: Final = datetime.fromtimestamp(0, UTC)
 
 
 class _Missed(NamedTuple):
+    """The missed periods of one log line."""
+
     periods: int
     first: int
     last: int
     cause: str
+
+    def plus(self, later: _Missed) -> _Missed:
+        """Return these periods together with some that were reported later."""
+        cause = self.cause if later.cause in self.cause else f"{self.cause}, or {later.cause}"
+        first = min(self.first, later.first)
+        last = max(self.last, later.last)
+        return _Missed(self.periods + later.periods, first, last, cause)
 
 
 class Reports:
@@ -47,26 +56,27 @@ class Reports:
     def __init__(self, host: Host, wake: Callable[[], None]) -> None:
         self._host = host
         self.wake = wake
-        self.silent_seeds: Callable[[], list[str]] = list
+        self.silent_seeds: Callable[[], list[str]] = _no_seeds
+        """Returns the seeds that have not responded. The joiner is created later, and sets it."""
         self._unlogged: dict[str, _Missed | None] = {}
+        """The jobs whose missed periods were logged lately, with those for the next line."""
 
     def missed(self, key: str, count: int, first: int, last: int, cause: str) -> None:
         """Count and log periods that will never run to their end."""
         self._host.bump("job_missed", count)
         missed = _Missed(count, first, last, cause)
-        if key not in self._unlogged or self._host.stopped:
+        if self._host.stopped:  # no task is left that could log it later
             _log_missed(key, missed)
-            if not self._host.stopped:
-                self._unlogged[key] = None
-                self._host.nursery.start_soon(self._log_later, key)
-        elif (other := self._unlogged[key]) is not None:
-            first, last = min(first, other.first), max(last, other.last)
-            cause = other.cause if cause in other.cause else f"{other.cause}, or {cause}"
-            self._unlogged[key] = _Missed(count + other.periods, first, last, cause)
+        elif key not in self._unlogged:
+            _log_missed(key, missed)
+            self._unlogged[key] = None
+            self._host.nursery.start_soon(self._log_later, key)
         else:
-            self._unlogged[key] = missed
+            earlier = self._unlogged[key]
+            self._unlogged[key] = missed if earlier is None else earlier.plus(missed)
 
     async def _log_later(self, key: str) -> None:
+        """Log a job's further missed periods at intervals, until an interval has none."""
         try:
             await trio.sleep(MISSED_LOG_SECONDS)
             while (missed := self._unlogged[key]) is not None:
@@ -136,18 +146,20 @@ class Reports:
         """Warn of a singleton job whose return this member no longer remembers."""
         self._forgot(job.spec.key, "another member may run it again")
 
-    def dropped(self, name: bytes, record: Record) -> None:
+    def dropped(self, name: bytes, record: JobRecord) -> None:
         """Warn of a record that this member no longer keeps."""
         if record.is_done or record.mark.serial:
-            self._forgot(split_name(name)[0], "it counts as new if it is offered again")
+            self._forgot(split_name(name).key, "it counts as new if it is offered again")
         else:  # tokens keep rising without it
             self._host.bump("job_forgotten")
 
     def last_copy(self, done: int, periodic: Sequence[str]) -> None:
         """Warn that the records of once-only jobs, and of some periodic ones, end here."""
-        losses = [f"finished once-only jobs would run again (jobs: {done})"] * bool(done)
+        losses: list[str] = []
+        if done:
+            losses.append(f"finished once-only jobs would run again (jobs: {done})")
         if periodic:
-            more = f" and {len(periodic) - 1} more" if periodic[1:] else ""
+            more = f" and {len(periodic) - 1} more" if len(periodic) > 1 else ""
             losses.append(f"{periodic[0]!r}{more} would miss periods without a report")
         self._host.bump("job_last_copy")
         logger.warning(
@@ -179,9 +191,14 @@ def logging_mistakes(key: object) -> Generator[None]:
 
 def describe_result(result: Result) -> str:
     """Return a phrase for a run that has not succeeded, such as ``"raised KeyError: 'id'"``."""
-    if result.outcome is Outcome.RAISED:
-        return ": ".join(filter(None, [f"raised {result.error}", result.message]))
-    return "timed out" if result.outcome is Outcome.TIMED_OUT else "was interrupted"
+    if result.outcome is RunOutcome.RAISED:
+        detail = f": {result.message}" if result.message else ""
+        return f"raised {result.error}{detail}"
+    return "timed out" if result.outcome is RunOutcome.TIMED_OUT else "was interrupted"
+
+
+def _no_seeds() -> list[str]:
+    return []
 
 
 def _log_missed(key: str, missed: _Missed) -> None:

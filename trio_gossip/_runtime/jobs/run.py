@@ -54,7 +54,7 @@ class JobRun:
         """
         if (job := self._run.job) is not None:
             self._run.token = job.use_token()
-            self._run.job = None
+            self._run.job = None  # the run keeps this token, whatever the job gets later
         return self._run.token
 
     @property
@@ -64,12 +64,25 @@ class JobRun:
 
     def wait(self, seconds: float) -> bool:
         """Block this thread for up to ``seconds``; return True as soon as the run should stop."""
-        self._run.saw_stop |= self._run.stopping.wait(seconds)
+        if self._run.stopping.wait(seconds):
+            self._run.saw_stop = True
         return self._run.saw_stop
 
 
 class RunState:
-    """The member's side of a run. The function sees only :attr:`public`."""
+    """The member's side of a run. The function sees only :attr:`public`.
+
+    Attributes:
+        job: The job from which the token is read, or None once ``token`` is fixed.
+        stopping: Set when the run is told to stop. Threads can wait for it.
+        saw_stop: Whether the function has learned of the stop from :class:`JobRun`.
+        is_finished: Whether the function has done its work, and not merely returned early.
+        has_started: Whether the function has been called, and is not still waiting for its loop.
+        outlives_exit: Whether ``sys.exit()`` ends only the run, instead of reaching the caller.
+        checks_owners: Whether the function has looked up the owners of its own key.
+        defers_to_owner: Whether it has learned from that lookup that another member owns the key.
+        may_defer: Whether the run is that of a singleton that stands in for its key's owner.
+    """
 
     def __init__(self, spec: JobSpec, job: Job | None, period: float | None = None) -> None:
         self.key = spec.key
@@ -92,10 +105,9 @@ class RunState:
         """The texts of the cancellations in the function that may have been the run's."""
         self.checks_owners = False
         self.defers_to_owner = False
-        self.may_defer = bool(
-            job and job.is_substitute and spec.is_singleton and not spec.is_sticky
-        )
-        self.cancel_again: Callable[[], object] = bool
+        is_substitute = job is not None and job.is_substitute
+        self.may_defer = is_substitute and spec.is_singleton and not spec.is_sticky
+        self.cancel_again: Callable[[], object] = lambda: None
         """Repeats the cancellation on asyncio. Trio does that by itself."""
         self.scope = trio.CancelScope()
         self.thread_scope = trio.CancelScope(shield=True)
@@ -114,25 +126,39 @@ class RunState:
             insist: Runs from the cancellation until the function ends.
             watch: Runs until the function ends, or returns earlier.
         """
-        outcome: list[Any] = []
+        value: Any = None
         errors: list[BaseException] = []
-        scopes = trio.CancelScope(shield=True), trio.CancelScope(shield=True)
+        # Both helpers are shielded, since they have to go on after the run is cancelled.
+        insist_scope = trio.CancelScope(shield=True)
+        watch_scope = trio.CancelScope(shield=True)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._signal_when_cancelled, scopes[0], insist)
-            nursery.start_soon(_run_in, scopes[1], watch)
+            nursery.start_soon(self._signal_when_cancelled, insist_scope, insist)
+            nursery.start_soon(_run_in, watch_scope, watch)
             try:
-                outcome.append(await _Watched(function(), self))
-                was_cancelled = self.received if self.cause is None else self.cause in self.received
-                self.is_finished = not (self.has_given_up or was_cancelled)
+                value = await _Watched(function(), self)
+                self.is_finished = not (self.has_given_up or self._has_caught_cancellation)
             except BaseException as error:  # raised below, or the nursery would wrap it in a group
                 errors.append(error)
-            for scope in (*scopes, nursery.cancel_scope):
-                scope.cancel()
+            insist_scope.cancel()
+            watch_scope.cancel()
+            nursery.cancel_scope.cancel()
         if errors:
-            raise errors.pop()
-        return outcome[0]
+            raise errors.pop()  # a name for the error would form a cycle with its traceback
+        return value
+
+    @property
+    def _has_caught_cancellation(self) -> bool:
+        """Return whether the run's cancellation has reached the function.
+
+        The function's own timeouts raise ``Cancelled`` too. Only the text tells them apart.
+        """
+        if self.cause is None:  # the run's text is not known yet, so any of them may be the run's
+            return bool(self.received)
+        return self.cause in self.received
 
     async def _signal_when_cancelled(self, scope: trio.CancelScope, insist: _Helper) -> None:
+        """Wait for any cancellation around the run, note its text, and then run ``insist``."""
+
         def abort(_: object) -> trio.lowlevel.Abort:
             self.stopping.set()  # before any task receives the cancellation
             self.cause = None
@@ -143,10 +169,11 @@ class RunState:
             await trio.lowlevel.wait_task_rescheduled(abort)
         except trio.Cancelled as error:  # the function's own outcome is what counts
             self.cause = str(error)
-        if not scope.cancel_called:
+        if not scope.cancel_called:  # otherwise it was the function's end that cancelled this task
             await _run_in(scope, insist)
 
     def stop(self) -> None:
+        """Signal the function's threads, and cancel its tasks."""
         self.stopping.set()
         self.scope.cancel()
 

@@ -56,7 +56,7 @@ class Runners(JobCalls, Feature):
         ownership: Ownership,
         readiness: Readiness,
     ) -> None:
-        super().__init__(host, wall)
+        super().__init__(host, wall, has_tokens=True)
         self._ownership = ownership
         self._readiness = readiness
         readiness.listeners.append(self._readiness_changed)
@@ -70,10 +70,15 @@ class Runners(JobCalls, Feature):
         state.has_job_history = self.board.records.has_history
         self._flusher = HandoverWrites(host, state)
         self._releasing: set[Job] = set()
-        self._synced = (-1, False)
+        """The jobs whose last writes are being delivered before their release."""
+        self._synced: tuple[int, bool] | None = None
+        """The engine's ``version`` and ``is_isolated`` as the board knows them, or None."""
         self._isolation: trio.CancelScope | None = None
+        """The scope of the timer that runs while this member is isolated."""
         self._is_alone = False
+        """Whether that timer has expired, so that the board is told of no other member."""
         self._is_watching = False
+        """Whether the task that reports obstacles has been started."""
         self._precious: dict[bytes, str] = {}
         """The keys of the periodic jobs whose records matter across a full stop, by name."""
 
@@ -84,17 +89,27 @@ class Runners(JobCalls, Feature):
         await self.enter()
         await self._host.check_running()
         self._ownership.check_size(spec)
-        if (spec.tag or spec.majority_of) and not self._is_watching:
+        can_have_obstacle = spec.tag or spec.majority_of
+        if can_have_obstacle and not self._is_watching:
             self._is_watching = True
             self._host.nursery.start_soon(self._report_obstacles)
-        if spec.schedule and self.save is None and len(self._precious) < ROWS_MAX:
-            first = spec.schedule.after(self.board.wall_us())
-            if spec.catch_up or spec.schedule.after(first) - first >= 1e6 * RARE_SECONDS:
-                self._precious[spec.name] = spec.key
+        self._note_if_precious(spec)
         result = await self._serve(spec, function)
+        # A new member may still lack what the function wrote. A leaving one never becomes ready.
         if spec.is_once and Hold.LEAVING not in self._readiness:
-            await self._readiness.wait()  # a new member may still lack what the function wrote
+            await self._readiness.wait()
         return result
+
+    def _note_if_precious(self, spec: JobSpec) -> None:
+        """Remember a periodic job for the warning of the last member without a store.
+
+        A period that a full stop skips matters if the job makes periods up, or runs rarely.
+        """
+        if spec.schedule is None or self.save is not None or len(self._precious) >= ROWS_MAX:
+            return
+        first = spec.schedule.after(self.board.wall_us())
+        if spec.catch_up or spec.schedule.after(first) - first >= 1e6 * RARE_SECONDS:
+            self._precious[spec.name] = spec.key
 
     @contextmanager
     def resting(self, spec: JobSpec) -> Generator[None]:
@@ -102,7 +117,10 @@ class Runners(JobCalls, Feature):
         board = self.board
         name = spec.name
         job = board.jobs.get(name)
-        if self.ranked or (job.calls if job else len(board.jobs) >= ROWS_MAX):
+        # Another call keeps the job by itself, and must not be blocked.
+        has_other_call = job is not None and job.calls > 0
+        lacks_room = job is None and len(board.jobs) >= ROWS_MAX
+        if self.ranked or has_other_call or lacks_room:
             yield
             return
         job = board.offer(spec, trio.current_time())
@@ -119,19 +137,24 @@ class Runners(JobCalls, Feature):
     async def _report_obstacles(self) -> None:
         """Warn of the jobs that their options have kept from running for ``job_patience``."""
         patience = max(self._host.config.job_patience, 1.0)
-        since = dict["Job", float]()
+        # An obstacle is first seen up to one check late, so the warning comes one check early.
+        warn_after = patience * (1 - 1.5 / _CHECKS_PER_PATIENCE)
+        first_seen: dict[Job, float] = {}
         while True:
             await trio.sleep(patience / _CHECKS_PER_PATIENCE)
             now = trio.current_time()
-            board = self.board
-            keys = dict[str, list[str]]()
-            found = {j: it for j in board.jobs.values() if j.calls and (it := board.obstacle(j))}
-            since = {job: since.get(job, now) for job in found}
-            for job, obstacle in found.items():
-                if now >= since[job] + patience * (1 - 1.5 / _CHECKS_PER_PATIENCE):
-                    keys.setdefault(obstacle, []).append(job.spec.key)
-            for obstacle, names in keys.items():
-                self.reports.waiting(names, obstacle)
+            obstacles = {
+                job: obstacle
+                for job in self.board.jobs.values()
+                if job.calls and (obstacle := self.board.obstacle(job))
+            }
+            first_seen = {job: first_seen.get(job, now) for job in obstacles}
+            keys_by_obstacle: dict[str, list[str]] = {}
+            for job, reason in obstacles.items():
+                if now >= first_seen[job] + warn_after:
+                    keys_by_obstacle.setdefault(reason, []).append(job.spec.key)
+            for reason, keys in keys_by_obstacle.items():
+                self.reports.waiting(keys, reason)
 
     # -- handover -------------------------------------------------------------------------
 
@@ -139,9 +162,10 @@ class Runners(JobCalls, Feature):
         """Hand over a job that has no run left, after its last writes."""
         if job in self._releasing:
             return
+        # A revoked job may already run elsewhere, and a stopped member can deliver nothing.
         is_planned = not (job.is_revoked or self._host.stopped)
         if is_planned and self._flusher.is_needed() and self._readers(job):
-            job.stop()
+            job.stop()  # a new call must not start a run during the flush
             self._releasing.add(job)
             self._host.nursery.start_soon(self._flush_and_release, job)
         else:
@@ -150,7 +174,7 @@ class Runners(JobCalls, Feature):
     def _readers(self, job: Job) -> list[str]:
         """Return the members that continue once this one has released a job."""
         if job.spec.is_once and self.board.records[job.name].is_done:
-            return self.board.rivals.successors(job, PRESENT)
+            return self.board.rivals.successors(job, PRESENT)  # every waiting call returns
         return self.board.rivals.successors(job)[:SUCCESSORS]
 
     async def _flush_and_release(self, job: Job) -> None:
@@ -192,9 +216,11 @@ class Runners(JobCalls, Feature):
         """Schedule a decision if the board's view of the membership is out of date."""
         if self.service.is_used:
             engine = self._host.engine
-            self.is_due |= self._synced != (engine.version, engine.is_isolated)
+            if self._synced != (engine.version, engine.is_isolated):
+                self.is_due = True
 
     def _follow_isolation(self) -> None:
+        """Start the timer when this member becomes isolated, and cancel it when a peer responds."""
         is_isolated = self._host.engine.is_isolated
         scope = self._isolation
         if is_isolated and scope is None and not self._host.stopped:
@@ -210,11 +236,15 @@ class Runners(JobCalls, Feature):
         with scope:
             await trio.sleep(self._host.config.job_patience)
             self._is_alone = True
-            self._synced = (-1, False)
+            self._synced = None
             self.wake()
 
     def sync_members(self, port_closed: str | None = None) -> None:
-        """Pass the membership to the board, if it has changed."""
+        """Pass the membership to the board, if it has changed.
+
+        Args:
+            port_closed: A member that has just failed with a closed port, so its process has ended.
+        """
         engine = self._host.engine
         if self._synced == (engine.version, engine.is_isolated):
             return
@@ -226,7 +256,9 @@ class Runners(JobCalls, Feature):
 
         now = trio.current_time()
         self._follow_isolation()
-        members = [m for m in engine.members() if not self._is_alone or m.name == engine.local.name]
+        members = list(engine.members())
+        if self._is_alone:
+            members = [member for member in members if member.name == engine.local.name]
         self.board.set_members(members, has_ended, now, is_isolated=engine.is_isolated)
         for job in self.board.leased:
             self._ownership.check_size(job.spec)
@@ -253,11 +285,16 @@ class Runners(JobCalls, Feature):
         if self.ranked:
             self.ranked.end()
         elif self.service.is_used and Hold.LEAVING in self._readiness and self.save is None:
-            self.sync_members()
-            records = self.board.records
-            done = sum(record.is_done for record in records.held.values())
-            periodic = [key for name, key in self._precious.items() if records[name].mark.serial]
-            peers = self.board.tables.peers.values()
-            has_heir = any(peer.keeps_records and (peer.acked or not peer.owed) for peer in peers)
-            if (done or periodic) and not has_heir:
-                self.reports.last_copy(done, periodic)
+            self._warn_of_last_copy()
+
+    def _warn_of_last_copy(self) -> None:
+        """Warn if records that matter end with this member, which has left without a store."""
+        self.sync_members()
+        records = self.board.records
+        done = sum(record.is_done for record in records.held.values())
+        periodic = [key for name, key in self._precious.items() if records[name].mark.serial]
+        # A peer that has only just turned up is owed all records, and has received none of them.
+        peers = self.board.tables.peers.values()
+        has_heir = any(peer.keeps_records and (peer.acked or not peer.owed) for peer in peers)
+        if (done or periodic) and not has_heir:
+            self.reports.last_copy(done, periodic)

@@ -8,12 +8,15 @@ import attrs
 
 from trio_gossip._runtime.jobs.cron import describe_schedule
 from trio_gossip._util.exports import exported_from
-from trio_gossip.services._jobs.record import TIME_MAX, Outcome, Result, Stage
+from trio_gossip.services._jobs.record import TIME_MAX, PeriodStage, Result, RunOutcome, Start
 from trio_gossip.services._jobs.wire import DONE, OFFERS, RUNS, split_name
 
 if TYPE_CHECKING:
     from trio_gossip._model.config.settings import Config
     from trio_gossip.services._jobs.board import Board
+    from trio_gossip.services._jobs.record import JobRecord
+    from trio_gossip.services._jobs.schedule import Schedule
+    from trio_gossip.services._jobs.wire import Row
 
 OVERDUE_SECONDS: Final = 10.0
 """Seconds after its due time at which a period that has not begun counts as overdue."""
@@ -80,63 +83,129 @@ def statuses(board: Board, config: Config) -> list[JobStatus]:
     found = list[JobStatus]()
     for name in sorted({*board.tables.by_job, *board.jobs, *board.records.held}):
         status = status_of(board, config, name)
-        ended = (status.last_start or 0.0) + (status.last_duration or 0.0)
-        is_recent = now - (status.next_due or ended) < config.gone_time
-        is_in_trouble = is_recent and (status.failures or status.overdue_seconds)
-        if status.is_wanted or status.is_done or is_in_trouble:
+        if status.is_wanted or status.is_done or _has_recent_trouble(status, now, config):
             found.append(status)
     return found
 
 
+def _has_recent_trouble(status: JobStatus, now: float, config: Config) -> bool:
+    """Return whether a job is failing or overdue, and was due or has run within ``gone_time``.
+
+    Such a job stays listed although no member offers it; see :meth:`Cluster.jobs`.
+    """
+    if not (status.failures or status.overdue_seconds):
+        return False
+    last_end = (status.last_start or 0.0) + (status.last_duration or 0.0)
+    return now - (status.next_due or last_end) < config.gone_time
+
+
 def status_of(board: Board, config: Config, name: bytes) -> JobStatus:
     """Return the status of one job."""
-    tables = board.tables
     now = board.wall_us() / 1e6
     record = board.records[name]
-    others = tables.by_job.get(name, {}).items()
     job = board.jobs.get(name)
-    rows = {peer.member.name: row for peer, row in others if peer.leased_until is None}
-    if name in tables.own:
-        rows[config.name] = tables.own[name][1]
-    runners = {who: row.token for who, row in rows.items() if row.flags & (RUNS | DONE) == RUNS}
+    own_schedule = None if job is None else job.spec.schedule
+
+    rows = _rows_by_member(board, config.name, name)
+    offers = tuple(sorted(member for member, row in rows.items() if row.flags & OFFERS))
+    # A singleton that has returned keeps its claim until it is released, but runs no more.
+    runners = {
+        member: row.token
+        for member, row in rows.items()
+        if row.flags & RUNS and not row.flags & DONE
+    }
     has_returned = record.is_done or any(row.flags & DONE for row in rows.values())
-    mark = record.mark
-    start = record.start
-    result = record.result
-    due = mark.due / 1e6 if 0 < mark.due < TIME_MAX else None
-    if start.serial > mark.serial:  # the key is no longer that of a periodic job
-        due = None
-    began = mark.at if mark.stage is Stage.BEGUN and mark.serial > start.serial else start.at
+
+    due = _next_due(record)
+    is_periodic = due is not None or own_schedule is not None
     late = 0.0 if due is None else now - due
-    offers = tuple(sorted(who for who, row in rows.items() if row.flags & OFFERS))
-    if record.is_done and not (offers or due) and result.outcome is not Outcome.SUCCEEDED:
-        result = Result(outcome=Outcome.SUCCEEDED)  # a later attempt had not heard of the success
-    has_outcome = result.outcome is not Outcome.NONE
-    own = job.spec.schedule if job is not None else None
-    # A runner of an older release does not pass its schedule on.
-    text = own.text if own is not None and mark.schedule in (0, own.id) else mark.text
-    schedule, zone = describe_schedule(text) if text and (due or own) else (None, None)
-    latest = max(start.serial, mark.serial if mark.stage is Stage.BEGUN else 0)
-    is_working = latest > result.serial and any(token <= latest for token in runners.values())
-    is_unsuccessful = has_outcome and result.outcome is not Outcome.SUCCEEDED
-    since = result.since or (record.last_success.at if due else 0)
+    schedule, zone = _schedule_in_words(record, own_schedule) if is_periodic else (None, None)
+
+    result = record.result
+    # With an offer or a schedule, the key has since been used for another kind of job.
+    is_finished_once = record.is_done and not offers and due is None
+    if is_finished_once and result.outcome is not RunOutcome.SUCCEEDED:
+        result = Result(
+            outcome=RunOutcome.SUCCEEDED
+        )  # a later attempt had not heard of the success
+    last_outcome = None
+    if result.outcome is not RunOutcome.NONE:
+        last_outcome = result.outcome.name.lower().replace("_", " ")
+
+    last_start = _last_start(record)
+    # A run that began before the current runner got its token was lost with an earlier runner.
+    is_working = last_start.serial > result.serial and any(
+        token <= last_start.serial for token in runners.values()
+    )
+
+    key, tag = split_name(name)
+    # A record has 0 for a time or a duration that is unknown, which becomes None here.
     return JobStatus(
-        *split_name(name),
-        runners,
-        offers,
-        has_returned and not runners,
-        is_wanted=name in tables.by_job or job is not None,
-        last_start=began / 1e6 or None,
+        key=key,
+        tag=tag,
+        runners=runners,
+        offers=offers,
+        is_done=has_returned and not runners,
+        is_wanted=name in board.tables.by_job or job is not None,
+        last_start=last_start.at / 1e6 or None,
         last_duration=result.duration / 1e6 or None,
-        last_outcome=result.outcome.name.lower().replace("_", " ") if has_outcome else None,
+        last_outcome=last_outcome,
         last_error=result.error or None,
         failures=result.failures,
         next_due=due,
         overdue_seconds=late if late > OVERDUE_SECONDS else 0.0,
         last_message=result.message or None,
         last_success=record.last_success.at / 1e6 or None,
-        unsuccessful_seconds=max(0.0, now - since / 1e6) if is_unsuccessful and since else 0.0,
+        unsuccessful_seconds=_unsuccessful_seconds(
+            record, result, now, has_next_period=due is not None
+        ),
         schedule=schedule,
         zone=zone,
-        is_idle=bool(due or own) and not is_working,
+        is_idle=is_periodic and not is_working,
     )
+
+
+def _rows_by_member(board: Board, local_name: str, name: bytes) -> dict[str, Row]:
+    """Return all members' entries for a job, without the leases of removed members."""
+    tables = board.tables
+    others = tables.by_job.get(name, {})
+    rows = {peer.member.name: row for peer, row in others.items() if peer.leased_until is None}
+    if name in tables.own:
+        rows[local_name] = tables.own[name].row
+    return rows
+
+
+def _next_due(record: JobRecord) -> float | None:
+    """Return the start of the next period in seconds, or None if there is none."""
+    if record.start.serial > record.mark.serial:  # the key has since run as another kind of job
+        return None
+    return record.mark.due / 1e6 if 0 < record.mark.due < TIME_MAX else None
+
+
+def _last_start(record: JobRecord) -> Start:
+    """Return the start of the latest run. Until a periodic run ends, only its mark has that."""
+    mark = record.mark
+    if mark.stage is PeriodStage.BEGUN and mark.serial > record.start.serial:
+        return Start(mark.serial, mark.at)
+    return record.start
+
+
+def _schedule_in_words(record: JobRecord, own: Schedule | None) -> tuple[str | None, str | None]:
+    """Return the runner's schedule in words and its time zone, as far as they are known."""
+    text = record.mark.text
+    # A runner of an older release does not pass its text on. The local call may have the same.
+    if own is not None and record.mark.schedule in (0, own.id):
+        text = own.text
+    return describe_schedule(text) if text else (None, None)
+
+
+def _unsuccessful_seconds(
+    record: JobRecord, result: Result, now: float, *, has_next_period: bool
+) -> float:
+    """Return the seconds since the first run or period that followed the last success."""
+    if result.outcome in (RunOutcome.NONE, RunOutcome.SUCCEEDED):
+        return 0.0
+    since = result.since
+    if not since and has_next_period:  # a release without details does not record that time
+        since = record.last_success.at
+    return max(0.0, now - since / 1e6) if since else 0.0

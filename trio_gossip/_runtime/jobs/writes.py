@@ -45,6 +45,7 @@ class HandoverWrites:
         self._driver = driver
         self._limiter = trio.CapacityLimiter(FLUSHES_MAX)
         self._exchanges = 0
+        """The number of exchanges that have been started, with any member."""
         self._flushes = WeakValueDictionary[str, _Flush]()  # kept by the tasks that wait
 
     def is_needed(self) -> bool:
@@ -72,8 +73,9 @@ class HandoverWrites:
         """Wait for a successful exchange with a member that started after exchange ``after``."""
         flush = self._flushes.setdefault(name, _Flush())
         async with flush.lock:
-            if flush.confirmed <= after:
-                number = self._exchanges = self._exchanges + 1
+            if flush.confirmed <= after:  # otherwise another job's exchange has carried our writes
+                self._exchanges += 1
+                number = self._exchanges
                 pauses = repeat(_RETRY_SECONDS)
                 if await hand_writes_to(self._driver, name, pauses, self._limiter):
                     flush.confirmed = number

@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING, Final
 
 from trio_gossip._runtime.store.table import Table
 from trio_gossip.codec import DecodeError
-from trio_gossip.services._jobs.record import decode_record_untrusted, encode_record, merge
+from trio_gossip.services._jobs.record import merge
+from trio_gossip.services._jobs.record_codec import decode_record_untrusted, encode_record
 from trio_gossip.services._jobs.wire import JOB_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -14,7 +15,7 @@ if TYPE_CHECKING:
     from trio_gossip._runtime.jobs.runners import Runners
     from trio_gossip._runtime.store.keeper import Keeper
     from trio_gossip._runtime.store.table import Row
-    from trio_gossip.services._jobs.record import Record
+    from trio_gossip.services._jobs.record import JobRecord
 
 JOBS: Final = "jobs"
 
@@ -41,10 +42,10 @@ def add_job_records(host: Host, jobs: Runners, keeper: Keeper) -> None:
     def dump() -> list[Row]:
         return [(name.hex(), encode_record(record)) for name, record in records.held.items()]
 
-    def keep(name: bytes, record: Record) -> None:
+    def keep(name: bytes, record: JobRecord) -> None:
         backlog.put(JOBS, name.hex(), encode_record(record))
 
-    def drop(name: bytes, record: Record) -> None:
+    def drop(name: bytes, record: JobRecord) -> None:
         backlog.remove(JOBS, name.hex(), encode_record(record))
 
     records.on_change.append(keep)
@@ -53,7 +54,7 @@ def add_job_records(host: Host, jobs: Runners, keeper: Keeper) -> None:
     jobs.save = keeper.save
 
 
-def _decode_row(key: str, row: bytes) -> tuple[bytes, Record]:
+def _decode_row(key: str, row: bytes) -> tuple[bytes, JobRecord]:
     name = bytes.fromhex(key)
     if len(name) > JOB_BYTES_MAX:  # peers would drop every message that contains it
         raise DecodeError("field")

@@ -11,22 +11,22 @@ import math
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip.services._jobs.duty import Duty, following
-from trio_gossip.services._jobs.job import Phase
+from trio_gossip.services._jobs.job import JobPhase
 from trio_gossip.services._jobs.record import (
     NO_FAILURE,
     NO_RECORD,
     TIME_MAX,
+    JobRecord,
     Mark,
-    Outcome,
-    Record,
+    PeriodStage,
     Result,
-    Stage,
+    RunOutcome,
     Start,
 )
 from trio_gossip.services._jobs.steps import (
     ON_TIME_SECONDS,
     Action,
-    Step,
+    ScheduleStep,
     first_runnable,
     next_step,
 )
@@ -58,14 +58,21 @@ class PeriodicDuty(Duty):
         assert spec.schedule is not None, "the job is periodic"
         self._schedule = spec.schedule
         self._action = Action.START
+        """The kind of the step that was announced last."""
         self._was_late = False
-        self._before = self._announced = NO_RECORD
+        """Whether that step was dropped because its acknowledgements took too long."""
+        self._before = NO_RECORD
+        """The job's record before that step."""
+        self._announced = NO_RECORD
+        """The job's record with that step."""
         self._start = Start()
         self._overrun_at = math.inf
-        self._requests: list[Callable[[Outcome], None]] = []
-        self._served: list[Callable[[Outcome], None]] = []
+        self._requests: list[Callable[[RunOutcome], None]] = []
+        """The callbacks of the triggers that wait for a run."""
+        self._served: list[Callable[[RunOutcome], None]] = []
+        """The callbacks of the triggers that the current run is for."""
 
-    def trigger(self, ended: Callable[[Outcome], None]) -> None:
+    def trigger(self, ended: Callable[[RunOutcome], None]) -> None:
         """Run the function once more, as soon as no period is due or running.
 
         ``ended`` gets the outcome, which is ``NONE`` if this member has stopped being the runner
@@ -73,7 +80,7 @@ class PeriodicDuty(Duty):
         """
         self._requests.append(ended)
 
-    def cancel_trigger(self, ended: Callable[[Outcome], None]) -> None:
+    def cancel_trigger(self, ended: Callable[[RunOutcome], None]) -> None:
         """Withdraw a request, unless its run has begun."""
         if ended in self._requests:
             self._requests.remove(ended)
@@ -82,18 +89,20 @@ class PeriodicDuty(Duty):
         """See :class:`Duty`."""
         job = self.job
         wall = self._board.wall_us()
-        if self._has_turn and job.is_revoked:
-            self.abandon()
-        elif self._has_turn and not job.recorded:
-            self._confirm(wall)
-        if job.phase is not Phase.RUNNER and not self._has_turn:
-            _report(self._requests, Outcome.NONE)
+        if self._has_turn:  # a step has been announced
+            if job.is_revoked:
+                self.abandon()
+            elif not job.recorded:  # the other members have acknowledged it
+                self._confirm(wall)
+        if job.phase is not JobPhase.RUNNER and not self._has_turn:
+            _report(self._requests, RunOutcome.NONE)  # the triggers have to ask the next runner
+        # While there is a second runner, no record would be confirmed.
         if not self._may_take_turn or self._board.rivals.has_runner(job):
             return math.inf
-        offered_at = None if job.is_followed else max(0, wall - round(1e6 * (now - job.since)))
-        step = next_step(self._record, self.spec, wall, offered_at)
-        if step is None and self._requests:
-            step = Step(Action.TRIGGER, self._record.mark.period)
+
+        step = next_step(self._record, self.spec, wall, self._offered_at(now, wall))
+        if step is None and self._requests:  # a trigger gives way to the schedule
+            step = ScheduleStep(Action.TRIGGER, self._record.mark.period)
         if step is not None:
             self._announce(step, wall)
             return math.inf
@@ -101,77 +110,124 @@ class PeriodicDuty(Duty):
         self._observer.wake()
         return self._seconds_until_due(self._record.position, wall)
 
+    def _offered_at(self, now: float, wall: int) -> int | None:
+        """Return the wall time of the local offer, or None if the schedule is being followed."""
+        if self.job.is_followed:
+            return None
+        return max(0, wall - round(1e6 * (now - self.job.since)))
+
     def _seconds_until_due(self, position: int, wall: int) -> float:
+        """Return the seconds to sleep for the first period after a position."""
         due = self._schedule.after(position)
-        return min((due - wall + 1) / 1e6 if due < TIME_MAX else math.inf, CLOCK_CHECK_SECONDS)
+        if due >= TIME_MAX:  # there is no such period; a clock that far ahead must not spin
+            return CLOCK_CHECK_SECONDS
+        return min((due - wall + 1) / 1e6, CLOCK_CHECK_SECONDS)
 
     # -- steps ----------------------------------------------------------------------------
 
-    def _announce(self, step: Step, wall: int) -> None:
-        (action, period), before, serial = step, self._record, self._board.next_serial()
-        stage = Stage.BEGUN if action in (Action.RUN, Action.REPEAT) else Stage.ENDED
-        due = self._schedule.after(period)
-        old = before.mark
-        mark = Mark(period, serial, stage, serial, at=wall, due=due)
-        mark = mark._replace(schedule=self._schedule.id, text=self._schedule.text)
-        record = before._replace(mark=mark)
-        if action is Action.SET_BACK:
-            record = record._replace(epoch=serial, resume=before.position, counted=period)
-        elif action is Action.REPEAT:
-            crashes = old.crashes + (old.stage is not Stage.INTERRUPTED)
-            mark = old._replace(serial=serial, stage=stage, at=wall, crashes=crashes)
-            record = record._replace(mark=mark)
-        else:
-            if old.serial and period == old.period:
-                mark = mark._replace(origin=old.origin, is_contested=old.is_contested)
-            is_foreign = old.stage is Stage.FOREIGN
-            counted = period if action is Action.START else old.period if is_foreign else 0
-            record = record._replace(mark=mark, counted=max(counted, before.counted))
-        self._action = action
+    def _announce(self, step: ScheduleStep, wall: int) -> None:
+        """Publish a step in the job's record, and take the turn until it is acknowledged."""
+        before = self._record
+        serial = self._board.next_serial()
+        record = self._with_step(before, step, serial, wall)
+        self._action = step.action
         self._before = before
         self._announced = record
         self._serial = serial
         self._set_turn(has_turn=True)
         self._write(record, is_awaited=True)
 
+    def _with_step(
+        self, before: JobRecord, step: ScheduleStep, serial: int, wall: int
+    ) -> JobRecord:
+        """Return the record that announces a step."""
+        old = before.mark
+        if step.action is Action.REPEAT:
+            crashes = old.crashes
+            if (
+                old.stage is not PeriodStage.INTERRUPTED
+            ):  # its member never said how the attempt ended
+                crashes += 1
+            mark = old._replace(serial=serial, stage=PeriodStage.BEGUN, at=wall, crashes=crashes)
+            return before._replace(mark=mark)
+
+        mark = Mark(
+            period=step.period,
+            serial=serial,
+            stage=PeriodStage.BEGUN if step.action is Action.RUN else PeriodStage.ENDED,
+            origin=serial,
+            at=wall,
+            due=self._schedule.after(step.period),
+            schedule=self._schedule.id,
+            text=self._schedule.text,
+        )
+        if step.action is Action.SET_BACK:
+            # Only a new epoch lets an earlier period win against the other members' copies.
+            return before._replace(
+                mark=mark, epoch=serial, resume=before.position, counted=step.period
+            )
+        if old.serial and step.period == old.period:
+            # With another origin, the merge would take this for a second member's attempt.
+            mark = mark._replace(origin=old.origin, is_contested=old.is_contested)
+        counted = before.counted
+        if step.action is Action.START:  # no earlier period is owed
+            counted = max(counted, step.period)
+        elif old.stage is PeriodStage.FOREIGN:  # a release without records counts nothing itself
+            counted = max(counted, old.period)
+        return before._replace(mark=mark, counted=counted)
+
     def _confirm(self, wall: int) -> None:
         """Take the announced step, unless another member has come first or its time has passed."""
         action = self._action
         record = self._record
         mark = self._announced.mark
-        is_ours = (record.epoch, record.mark) == (self._announced.epoch, mark)
+        is_ours = record.epoch == self._announced.epoch and record.mark == mark
         # A second attempt is not checked, or slow acknowledgements would stop the schedule.
         self._was_late = not self._was_late and self._is_too_late(wall)
         if self._was_late or not is_ours:
             self.abandon()
             return
+
         self._report_lost_run()
-        if action is not Action.START:
+        if action is not Action.START:  # after a start, periods may still be owed or skipped
             self._board.follow(self.job)
         if action is Action.SET_BACK:
             self._observer.set_back(self.spec.key, self._before.position, wall)
         elif action is Action.START:
-            old = self._before.mark
-            if old.schedule not in (0, mark.schedule):
-                skipped = self._schedule.latest(self._before.position, mark.period)
-                self._observer.rescheduled(self.spec.key, old.due, mark.due, skipped)
-                if old.due <= wall < mark.due:
-                    self._observer.missed(self.spec.key, 1, old.due, old.due, _CHANGED)
-        elif action is Action.TRIGGER and self._requests:
-            self.is_due = True
-            self.period = mark.period
-            return
-        if mark.stage is Stage.BEGUN:
+            self._report_new_schedule(wall)
+
+        if action is Action.TRIGGER and self._requests:  # all requests may have been withdrawn
+            self._make_due()
+        elif mark.stage is PeriodStage.BEGUN:
             self._count_missed(record.counted, mark.period - 1)
-            self.is_due = True
-            self.period = mark.period
-            return
-        if self._count_missed(record.counted, mark.period):
-            if not self._before.mark.is_unfinished:
-                self._write_result(Result(self._serial, 0, Outcome.MISSED, since=mark.period))
-        elif record.counted < mark.period:
-            self._write(self._announced._replace(counted=mark.period))
+            self._make_due()
+        else:
+            self._end_step_without_run(record.counted)
+
+    def _make_due(self) -> None:
+        self.is_due = True
+        self.period = self._announced.mark.period
+
+    def _end_step_without_run(self, counted: int) -> None:
+        """Account for the periods after ``counted`` up to the announced one, and free the turn."""
+        period = self._announced.mark.period
+        if self._count_missed(counted, period):
+            if not self._before.mark.is_unfinished:  # otherwise "interrupted" stays the outcome
+                self._write_result(Result(self._serial, outcome=RunOutcome.MISSED, since=period))
+        elif counted < period:  # or the next step would skip the same period again
+            self._write(self._announced._replace(counted=period))
         self._set_turn(has_turn=False)
+
+    def _report_new_schedule(self, wall: int) -> None:
+        """Report that the announced start replaces another schedule, if it does."""
+        old = self._before.mark
+        new = self._announced.mark
+        if old.schedule in (0, new.schedule):
+            return
+        skipped = self._schedule.latest(self._before.position, new.period)
+        self._observer.rescheduled(self.spec.key, old.due, new.due, skipped)
+        if old.due <= wall < new.due:  # the old schedule was due, and the new one runs nothing now
+            self._observer.missed(self.spec.key, 1, old.due, old.due, _CHANGED)
 
     def _is_too_late(self, wall: int) -> bool:
         """Return whether the acknowledgements took so long that the period may no longer run."""
@@ -185,20 +241,29 @@ class PeriodicDuty(Duty):
         """Account for the previous attempt, if its member has never said how it ended."""
         old = self._before.mark
         record = self._record
-        if not old.is_unfinished or record.result[:3:2] > (old.serial, Outcome.INTERRUPTED):
+        result = record.result
+        if not old.is_unfinished:
             return
-        if old.stage is Stage.BEGUN:
-            lost = Result(old.serial, 0, Outcome.INTERRUPTED, since=old.at)
+        if result.serial > old.serial:  # a later step has accounted for the attempt
+            return
+        if result.serial == old.serial and result.outcome > RunOutcome.INTERRUPTED:
+            return  # it has timed out, raised or succeeded, although its mark does not say so
+        if (
+            old.stage is PeriodStage.BEGUN
+        ):  # its member was lost, or it would have changed the stage
+            lost = Result(old.serial, outcome=RunOutcome.INTERRUPTED, since=old.at)
             self._write_result(lost, is_failure=True)
-        if self._action is not Action.REPEAT:
-            self._observer.missed(self.spec.key, 1, old.period, old.period, _LOST)
-            if self._action is not Action.SET_BACK:
-                self._count_missed(record.counted, old.period - 1)
-                self._write(self._announced._replace(counted=old.period))
+        if self._action is Action.REPEAT:  # the period runs again, so it is not missed
+            return
+        self._observer.missed(self.spec.key, 1, old.period, old.period, _LOST)
+        if self._action is not Action.SET_BACK:  # counting it would move the schedule ahead again
+            self._count_missed(record.counted, old.period - 1)
+            self._write(self._announced._replace(counted=old.period))
 
     def _count_missed(self, after: int, until: int, cause: str = _LATE) -> bool:
         """Report the periods in a range as missed, and return whether there were any."""
-        schedule, after = self._schedule, max(after, self._record.counted)
+        schedule = self._schedule
+        after = max(after, self._record.counted)  # no period is reported twice
         last = schedule.latest(after, until)
         if last is not None:
             count = schedule.count(after, last)
@@ -208,23 +273,24 @@ class PeriodicDuty(Duty):
         return last is not None
 
     def _write_result(self, result: Result, *, is_failure: bool = False) -> None:
-        self._write(Record(result=following(self._record.result, result, is_failure=is_failure)))
+        self._write(JobRecord(result=following(self._record.result, result, is_failure=is_failure)))
 
-    def _write_stage(self, stage: Stage, *, counted: int = 0) -> None:
+    def _write_stage(self, stage: PeriodStage, *, counted: int = 0) -> None:
         mark = self._announced.mark._replace(stage=stage)
         self._write(self._announced._replace(mark=mark, counted=counted))
 
     def abandon(self) -> None:
         """See :class:`Duty`. The period is left to the next step, which may be another member's."""
-        if self._has_turn and self._announced.mark.stage is Stage.BEGUN:
+        if self._has_turn and self._announced.mark.stage is PeriodStage.BEGUN:
+            # The function may have been called in an earlier attempt at a repeated period.
             is_repeat = self._action is Action.REPEAT
-            self._write_stage(Stage.INTERRUPTED if is_repeat else Stage.UNSTARTED)
+            self._write_stage(PeriodStage.INTERRUPTED if is_repeat else PeriodStage.UNSTARTED)
         super().abandon()
 
     def close(self) -> None:
         """See :class:`Duty`."""
         super().close()
-        _report(self._requests, Outcome.NONE)
+        _report(self._requests, RunOutcome.NONE)
 
     # -- runs -----------------------------------------------------------------------------
 
@@ -234,16 +300,18 @@ class PeriodicDuty(Duty):
         self._start = Start(self._serial, self._board.wall_us())
         self._overrun_at = now + self._length if self.spec.timeout is None else math.inf
         if self._action is Action.TRIGGER:
-            self._served, self._requests = self._requests, []
-            self._write(Record(start=self._start))
+            self._served = self._requests
+            self._requests = []
+            self._write(JobRecord(start=self._start))  # the mark of a trigger does not show the run
 
     def time_out(self, now: float) -> None:
         """See :class:`Duty`."""
         super().time_out(now)
-        _report(self._served, Outcome.TIMED_OUT)
+        _report(self._served, RunOutcome.TIMED_OUT)
 
     @property
     def _length(self) -> float:
+        """Return the length of the announced period in seconds."""
         period = self._announced.mark.period
         return (self._schedule.after(period) - period) / 1e6
 
@@ -255,6 +323,7 @@ class PeriodicDuty(Duty):
         record = self._record
         wall = self._board.wall_us()
         latest = self._schedule.latest(record.position, wall)
+        # Once another member has taken the schedule over, the later periods are that member's.
         is_ours = record.mark.serial == self._serial and not self.job.is_revoked
         if latest is not None and is_ours:
             runnable = first_runnable(self.spec, record.position, latest, wall)
@@ -262,21 +331,22 @@ class PeriodicDuty(Duty):
         seconds = max(self._seconds_until_due(wall, wall), _WATCH_SECONDS)
         return min(seconds, self._overrun_at - now)
 
-    def end(self, now: float, outcome: Outcome, failure: Failure = NO_FAILURE) -> None:
+    def end(self, now: float, outcome: RunOutcome, failure: Failure = NO_FAILURE) -> None:
         """See :class:`Duty`."""
         period = self._announced.mark.period
-        self._write(Record(start=self._start, result=self._result(outcome, now, failure)))
+        self._write(JobRecord(start=self._start, result=self._result(outcome, now, failure)))
         if self._action is Action.TRIGGER:
             _report(self._served, outcome)
-        elif outcome is Outcome.INTERRUPTED and self.spec.again:
-            self._write_stage(Stage.INTERRUPTED)
+        elif outcome is RunOutcome.INTERRUPTED and self.spec.again:
+            self._write_stage(PeriodStage.INTERRUPTED)
         else:
-            self._write_stage(Stage.ENDED, counted=period)
-            if outcome is Outcome.INTERRUPTED:
+            self._write_stage(PeriodStage.ENDED, counted=period)
+            if outcome is RunOutcome.INTERRUPTED:
                 self._observer.missed(self.spec.key, 1, period, period, _LOST)
         self._set_turn(has_turn=False)
 
 
-def _report(requests: list[Callable[[Outcome], None]], outcome: Outcome) -> None:
+def _report(requests: list[Callable[[RunOutcome], None]], outcome: RunOutcome) -> None:
+    """Give each trigger in a list its outcome, and empty the list."""
     while requests:
         requests.pop()(outcome)

@@ -25,7 +25,26 @@ until they respond. Others may still reach it, and would wait for a claim that i
 """
 
 
+class Reach(NamedTuple):
+    """How well the local member reaches its alive peers.
+
+    Attributes:
+        is_mute: Whether most of them have not responded for ``MUTE_SECONDS``.
+        is_remote: Whether most of them respond only through a relay.
+    """
+
+    is_mute: bool
+    is_remote: bool
+
+
 class _Voters(NamedTuple):
+    """The members that have a tag.
+
+    Attributes:
+        own_vote: 1 if the local member has the tag, otherwise 0.
+        alive: The number of those that are alive, including the local member.
+    """
+
     tag: Tag
     peers: list[Peer]
     own_vote: int
@@ -45,16 +64,19 @@ class Quorum:
         """Update the voters, and return whether the number of those that are alive has changed."""
         self._meta = meta
         self._is_isolated = is_isolated
-        before, self._voters = self._voters, {}
-        # Every entry is renewed, so that the next call can compare it.
-        changes = [self._find(each.tag).alive != each.alive for each in before.values()]
+        before = self._voters
+        self._voters = {}
+        # A list, since every entry has to be renewed for the next call to compare it.
+        changes = [self._find(voters.tag).alive != voters.alive for voters in before.values()]
         return any(changes)
 
     def _find(self, tag: Tag) -> _Voters:
+        """Return the voters with a tag, and cache them until the membership changes."""
         text = tag_text(tag)
         if text not in self._voters:
-            peers = [each for each in self._tables.peers.values() if matches(each.member.meta, tag)]
-            own_vote = int(matches(self._meta, tag))
+            peers = [peer for peer in self._tables.peers.values() if matches(peer.member.meta, tag)]
+            own_vote = 1 if matches(self._meta, tag) else 0
+            # An isolated member still sees all others as alive for a while.
             others = 0 if self._is_isolated else sum(map(_is_alive, peers))
             self._voters[text] = _Voters(tag, peers, own_vote, own_vote + others)
         return self._voters[text]
@@ -69,12 +91,17 @@ class Quorum:
         return {peer for tag in tags.values() for peer in self._find(tag).peers}
 
     def lease_start(self, job: Job, version: int) -> float:
-        """Return the latest time at or after which a majority has confirmed a version."""
+        """Return the latest time at or after which a majority has confirmed a version.
+
+        The result is ``inf`` if the job needs no peer's vote, and ``-inf`` without a majority.
+        """
         if not job.spec.majority_of:
             return math.inf
         voters = self._find(job.spec.voters)
-        needed = int(job.spec.majority_of) // 2 + 1 - voters.own_vote  # it may be a float
+        majority = int(job.spec.majority_of) // 2 + 1  # the program may have passed a float
+        needed = majority - voters.own_vote
         times = [peer.echo for peer in voters.peers if peer.seen >= version]
+        # A legacy peer cannot respond, so its vote counts for as long as it is alive.
         times += [math.inf for peer in voters.peers if peer.is_legacy and _is_alive(peer)]
         if len(times) < needed:
             return -math.inf
@@ -88,30 +115,36 @@ class Quorum:
         """
         tables = self._tables
         peers = [peer for peer in tables.peers.values() if not peer.is_legacy]
-        half = len(peers) // 2
-        of_half = sorted(peer.seen for peer in peers)[-half] if half else tables.head
+        half = len(peers) // 2  # with the local member, that is at least half of all
+        seen_by_half = sorted(peer.seen for peer in peers)[-half] if half else tables.head
+        # Even a suspect is awaited until it has been silent for a while.
         awaited = [peer for peer in peers if now < peer.asked_at + SILENT_SECONDS]
-        of_recent = min((peer.seen for peer in awaited), default=tables.head)
-        of_alive = min((peer.seen for peer in peers if _is_alive(peer)), default=tables.head)
+        seen_by_awaited = min((peer.seen for peer in awaited), default=tables.head)
+        seen_by_alive = min((peer.seen for peer in peers if _is_alive(peer)), default=tables.head)
 
-        def is_enough(job: Job) -> bool:
+        def is_acknowledged(job: Job) -> bool:
             version = job.recorded
-            holders = tables.by_job.get(job.name, ())
-            if version <= min(of_alive, of_half):
-                return True
-            if job.spec.schedule is None:
+            if version > seen_by_awaited:
                 return False
-            if self._is_isolated and not holders:  # it still sees the others as alive
+            if version <= min(seen_by_alive, seen_by_half):
                 return True
-            return version <= of_alive and all(version <= peer.seen for peer in holders)
+            if job.spec.schedule is None:  # a once-only job must hear of a success on any member
+                return False
+            holders = tables.by_job.get(job.name, ())
+            if self._is_isolated and not holders:  # this member still sees the others as alive
+                return True
+            return version <= seen_by_alive and all(version <= peer.seen for peer in holders)
 
-        return [job for job in jobs if job.recorded <= of_recent and is_enough(job)]
+        return [job for job in jobs if is_acknowledged(job)]
 
-    def reach(self, now: float) -> tuple[bool, bool]:
-        """Return whether most alive peers do not respond, and whether most need a relay."""
-        peers = [p for p in self._tables.peers.values() if _is_alive(p) and not p.is_legacy]
+    def reach(self, now: float) -> Reach:
+        """Return how well the local member reaches its alive peers."""
+        peers = [
+            peer for peer in self._tables.peers.values() if _is_alive(peer) and not peer.is_legacy
+        ]
         silent = sum(now >= peer.asked_at + MUTE_SECONDS for peer in peers)
-        return 2 * silent > len(peers), 2 * sum(peer.is_relayed for peer in peers) > len(peers)
+        relayed = sum(peer.is_relayed for peer in peers)
+        return Reach(is_mute=2 * silent > len(peers), is_remote=2 * relayed > len(peers))
 
 
 def _is_alive(peer: Peer) -> bool:

@@ -2,17 +2,13 @@
 
 Merging is commutative and idempotent, so copies may arrive in any order, from peers or from a
 store. Times are microseconds since 1970. A *serial* is generated like a fencing token, so it orders
-events even if a clock goes back. ``docs/wire_services.rst`` specifies the encoding.
+events even if a clock goes back. The encoding is in ``record_codec.py``.
 """
 
 from __future__ import annotations
 
-import struct
 from enum import IntEnum
-from functools import lru_cache
 from typing import Final, NamedTuple
-
-from trio_gossip.codec import DecodeError
 
 TOKEN_MAX: Final = 2**62
 """Highest accepted fencing token, chosen so that a next token always exists. A message with a
@@ -32,17 +28,8 @@ TEXT_BYTES_MAX: Final = 160
 a schedule's text, which is left out if it is longer.
 """
 
-RECORD_PREFIX: Final = b"\xff"
-"""The first byte of an encoded record. No job's name starts with it, since it is not UTF-8."""
 
-_HEAD: Final = struct.Struct("!cBQQQ")
-_SCHEDULE: Final = struct.Struct("!QQQQQBQ?BQQI")
-_RESULT: Final = struct.Struct("!QQBIB")
-_DETAILS: Final = struct.Struct("!QQQQQBB")
-_IS_DONE, _HAS_SCHEDULE, _HAS_RESULT, _HAS_DETAILS = 1, 2, 4, 8
-
-
-class Stage(IntEnum):
+class PeriodStage(IntEnum):
     """The progress of a period. Within one attempt, a later stage replaces an earlier one."""
 
     FOREIGN = 0
@@ -55,7 +42,7 @@ class Stage(IntEnum):
     """Finished or given up. No further attempt follows."""
 
 
-class Outcome(IntEnum):
+class RunOutcome(IntEnum):
     """How a run has ended."""
 
     NONE = 0
@@ -83,7 +70,7 @@ class Mark(NamedTuple):
 
     period: int = 0
     serial: int = 0
-    stage: Stage = Stage.FOREIGN
+    stage: PeriodStage = PeriodStage.FOREIGN
     origin: int = 0
     is_contested: bool = False
     crashes: int = 0
@@ -95,12 +82,12 @@ class Mark(NamedTuple):
     @property
     def is_unstarted(self) -> bool:
         """Return whether no member can have called the function for this period."""
-        return self.stage is Stage.UNSTARTED and not self.is_contested
+        return self.stage is PeriodStage.UNSTARTED and not self.is_contested
 
     @property
     def is_unfinished(self) -> bool:
         """Return whether the function may have been called for this period, and has not ended."""
-        return Stage.FOREIGN < self.stage < Stage.ENDED and not self.is_unstarted
+        return PeriodStage.FOREIGN < self.stage < PeriodStage.ENDED and not self.is_unstarted
 
 
 class Start(NamedTuple):
@@ -126,14 +113,14 @@ class Result(NamedTuple):
 
     serial: int = 0
     duration: int = 0
-    outcome: Outcome = Outcome.NONE
+    outcome: RunOutcome = RunOutcome.NONE
     failures: int = 0
     error: str = ""
     since: int = 0
     message: str = ""
 
 
-class Record(NamedTuple):
+class JobRecord(NamedTuple):
     """The history of one job.
 
     Attributes:
@@ -178,81 +165,97 @@ class Record(NamedTuple):
         return max(self.token, *serials, self.success.serial, self.given_up, self.forgotten)
 
 
-NO_RECORD: Final = Record()
+NO_RECORD: Final = JobRecord()
 
 
 def _success_in(start: Start, result: Result) -> Start:
-    if result.outcome is not Outcome.SUCCEEDED or result.serial != start.serial:
+    """Return the serial and the end of a run, if the result is that run's success."""
+    if result.outcome is not RunOutcome.SUCCEEDED or result.serial != start.serial:
         return NO_RECORD.success
     return Start(start.serial, min(start.at + result.duration, TIME_MAX))
 
 
-def without_details(record: Record) -> Record:
+def without_details(record: JobRecord) -> JobRecord:
     """Return the part of a record that all releases with records keep."""
     result = record.result._replace(since=0, message="")
     mark = record.mark._replace(text="")
     return record._replace(result=result, mark=mark, success=Start(), given_up=0, forgotten=0)
 
 
-def _after(record: Record, forgotten: int) -> Record:
+def _after(record: JobRecord, forgotten: int) -> JobRecord:
     """Return what a copy has from after the job was forgotten. Tokens must keep rising."""
     if record.forgotten == forgotten:
         return record
-    kept = Record(record.token, forgotten=forgotten)
+    kept = JobRecord(record.token, forgotten=forgotten)
     if record.start.serial > forgotten:
         kept = kept._replace(start=record.start)
     if record.result.serial > forgotten:
-        is_done = record.is_done and record.result.outcome is Outcome.SUCCEEDED
+        # The flag has no serial, so only a later success shows that it is not the old one.
+        is_done = record.is_done and record.result.outcome is RunOutcome.SUCCEEDED
         kept = kept._replace(result=record.result, is_done=is_done)
     if record.mark.serial > forgotten:
-        progress = {name: getattr(record, name) for name in ("epoch", "resume", "counted", "mark")}
-        kept = kept._replace(**progress)
+        kept = kept._replace(
+            epoch=record.epoch, resume=record.resume, counted=record.counted, mark=record.mark
+        )
     return kept
 
 
-def merge(one: Record, other: Record) -> Record:
+def merge(one: JobRecord, other: JobRecord) -> JobRecord:
     """Return a record with everything that either of two copies knows."""
     if one == other:
         return one
     forgotten = max(one.forgotten, other.forgotten)
-    one, other = _after(one, forgotten), _after(other, forgotten)
+    one = _after(one, forgotten)
+    other = _after(other, forgotten)
     if one.epoch == other.epoch:
         resume = max(one.resume, other.resume)
         counted = max(one.counted, other.counted)
-        progress = one.epoch, resume, counted, _merge_marks(one.mark, other.mark)
-    else:
+        mark = _merge_marks(one.mark, other.mark)
+    else:  # the schedule was set back, so the later times of the older epoch do not count
         newer = one if one.epoch > other.epoch else other
-        progress = newer.epoch, newer.resume, newer.counted, newer.mark
+        resume = newer.resume
+        counted = newer.counted
+        mark = newer.mark
+    # These compare as tuples, so the higher serial wins.
     start = max(one.start, other.start)
     result = max(one.result, other.result)
     success = max(one.last_success, other.last_success)
-    return Record(
-        max(one.token, other.token),
-        one.is_done or other.is_done,
-        start,
-        result,
-        *progress,
-        success if success > _success_in(start, result) else NO_RECORD.success,
-        max(one.given_up, other.given_up),
-        forgotten,
+    if success <= _success_in(start, result):  # the result says it already
+        success = NO_RECORD.success
+    return JobRecord(
+        token=max(one.token, other.token),
+        is_done=one.is_done or other.is_done,
+        start=start,
+        result=result,
+        epoch=max(one.epoch, other.epoch),
+        resume=resume,
+        counted=counted,
+        mark=mark,
+        success=success,
+        given_up=max(one.given_up, other.given_up),
+        forgotten=forgotten,
     )
 
 
 def _merge_marks(one: Mark, other: Mark) -> Mark:
+    """Return the later of two marks, and note if two members have begun its period."""
     if one == other:
         return one
     winner = max(one, other, key=_rank)
     if one.period != other.period or not (one.serial and other.serial):
         return winner
-    differ = one.origin != other.origin
-    if differ and Stage.FOREIGN in (one.stage, other.stage):  # that run is never reported as ended
-        winner = winner._replace(stage=Stage.ENDED)
-    is_contested = differ or one.is_contested or other.is_contested
+    # Attempts that knew of each other have the same origin.
+    are_independent = one.origin != other.origin
+    if are_independent and PeriodStage.FOREIGN in (one.stage, other.stage):
+        # A release without records has run the period too, and will never report the end.
+        winner = winner._replace(stage=PeriodStage.ENDED)
+    is_contested = are_independent or one.is_contested or other.is_contested
     return winner._replace(origin=min(one.origin, other.origin), is_contested=is_contested)
 
 
 def _rank(mark: Mark) -> tuple[int | str, ...]:
-    order = mark.period, mark.stage is Stage.ENDED, mark.serial, mark.stage
+    """Return a mark's sort key. The fields after the stage only make all members pick the same."""
+    order = mark.period, mark.stage is PeriodStage.ENDED, mark.serial, mark.stage
     return *order, mark.crashes, mark.at, mark.due, mark.schedule, mark.text
 
 
@@ -269,84 +272,17 @@ class Failure(NamedTuple):
             message = " ".join(str(error)[: 4 * TEXT_BYTES_MAX].split())
         except Exception:  # a broken __str__ must not end the schedule
             message = ""
-        texts = (type(error).__name__, ERROR_BYTES_MAX), (message, TEXT_BYTES_MAX)
-        return cls(*(_printable(text.encode(errors="replace")[:size]) for text, size in texts))
+        return cls(_cut(type(error).__name__, ERROR_BYTES_MAX), _cut(message, TEXT_BYTES_MAX))
 
 
 NO_FAILURE: Final = Failure()
 
 
-def _printable(data: bytes) -> str:
-    return "".join(each if each.isprintable() else "?" for each in data.decode(errors="ignore"))
+def _cut(text: str, size: int) -> str:
+    """Return the start of a text that fits in ``size`` bytes, as a peer would decode it."""
+    return printable(text.encode(errors="replace")[:size])
 
 
-@lru_cache(maxsize=4096)
-def encode_record(record: Record) -> bytes:
-    """Encode a record, without the parts that it does not use."""
-    flags = _IS_DONE * record.is_done
-    parts = list[bytes]()
-    if record.mark.serial:
-        flags |= _HAS_SCHEDULE
-        parts.append(_SCHEDULE.pack(record.epoch, record.resume, record.counted, *record.mark[:-1]))
-    if record.result.serial:
-        flags |= _HAS_RESULT
-        error = record.result.error.encode()
-        parts += _RESULT.pack(*record.result[:4], len(error)), error
-    numbers = *record.success, record.result.since, record.given_up, record.forgotten
-    texts = record.result.message.encode(), record.mark.text.encode()
-    if any(numbers) or any(texts):
-        flags |= _HAS_DETAILS
-        parts += _DETAILS.pack(*numbers, *map(len, texts)), *texts
-    return b"".join((_HEAD.pack(RECORD_PREFIX, flags, record.token, *record.start), *parts))
-
-
-@lru_cache(maxsize=4096)
-def decode_record_untrusted(data: bytes) -> Record:
-    """Decode a record. Unknown flags and further bytes are ignored.
-
-    Raises:
-        DecodeError: The record is malformed.
-    """
-    try:
-        prefix, flags, token, *start = _HEAD.unpack_from(data)
-        record = Record(token, bool(flags & _IS_DONE), Start(*start))
-        at = _HEAD.size
-        if flags & _HAS_SCHEDULE:
-            epoch, resume, counted, period, serial, stage, *rest = _SCHEDULE.unpack_from(data, at)
-            mark, at = Mark(period, serial, Stage(stage), *rest), at + _SCHEDULE.size
-            if serial:
-                record = record._replace(epoch=epoch, resume=resume, counted=counted, mark=mark)
-        if flags & _HAS_RESULT:
-            serial, duration, outcome, failures, size = _RESULT.unpack_from(data, at)
-            error = _printable(data[at + _RESULT.size :][: min(size, ERROR_BYTES_MAX)])
-            if serial:
-                result = Result(serial, duration, Outcome(outcome), failures, error)
-                record = record._replace(result=result)
-            at += _RESULT.size + size
-        if flags & _HAS_DETAILS:
-            record = _with_details(record, data[at:])
-    except (struct.error, ValueError):
-        raise DecodeError("field") from None
-    times = record.position, record.resume, record.start.at, record.mark.at, record.mark.due
-    latest = max(*times, record.success.at, record.result.since)
-    if prefix != RECORD_PREFIX or record.newest > TOKEN_MAX or latest > TIME_MAX:
-        raise DecodeError("field")
-    return record
-
-
-def _with_details(record: Record, data: bytes) -> Record:
-    serial, at, since, given_up, forgotten, size, text_size = _DETAILS.unpack_from(data)
-    end = _DETAILS.size + size
-    if max(size, text_size) > TEXT_BYTES_MAX or len(data) < end + text_size:
-        raise ValueError
-    result = record.result
-    mark = record.mark
-    success = Start(serial, at)
-    if result.serial:
-        result = result._replace(since=since, message=_printable(data[_DETAILS.size : end]))
-    if mark.serial:
-        mark = mark._replace(text=_printable(data[end : end + text_size]))
-    success = success if success > record.last_success else record.success
-    return record._replace(
-        result=result, mark=mark, success=success, given_up=given_up, forgotten=forgotten
-    )
+def printable(data: bytes) -> str:
+    """Decode a text that may be cut within a character, with ``?`` for control characters."""
+    return "".join(char if char.isprintable() else "?" for char in data.decode(errors="ignore"))

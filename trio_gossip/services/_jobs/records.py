@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from bisect import bisect_left, insort
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-from trio_gossip.services._jobs.record import NO_RECORD, Record, merge
+from trio_gossip.services._jobs.record import NO_RECORD, JobRecord, merge
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -16,7 +16,12 @@ or forgotten jobs, to periodic jobs and to all others. Beyond it the oldest reco
 (``job_forgotten``), and its job counts as new if it is offered again.
 """
 
-_Entry = tuple[int, bytes]
+
+class _Spare(NamedTuple):
+    """The record of a job that no member offers. Older records sort first."""
+
+    serial: int
+    name: bytes
 
 
 class Records:
@@ -34,21 +39,25 @@ class Records:
     """
 
     def __init__(self, is_offered: Callable[[bytes], bool]) -> None:
-        self.held: dict[bytes, Record] = {}
-        self.on_change: list[Callable[[bytes, Record], None]] = []
-        self.on_drop: list[Callable[[bytes, Record], None]] = []
+        self.held: dict[bytes, JobRecord] = {}
+        self.on_change: list[Callable[[bytes, JobRecord], None]] = []
+        self.on_drop: list[Callable[[bytes, JobRecord], None]] = []
         self._is_offered = is_offered
-        self._pools: tuple[list[_Entry], ...] = ([], [], [])
-        self._spare: dict[bytes, tuple[list[_Entry], _Entry]] = {}
+        # Each kind has a sorted pool of its own, so that it displaces no record of another kind.
+        self._finished: list[_Spare] = []
+        self._periodic: list[_Spare] = []
+        self._others: list[_Spare] = []
+        self._spare: dict[bytes, tuple[list[_Spare], _Spare]] = {}
+        """The pool of each spare record, and its entry there."""
 
-    def __getitem__(self, name: bytes) -> Record:
+    def __getitem__(self, name: bytes) -> JobRecord:
         return self.held.get(name, NO_RECORD)
 
     def has_history(self) -> bool:
         """Return whether any once-only job has finished. Even an empty cluster has schedules."""
-        return any(each.is_done for each in self.held.values())
+        return any(record.is_done for record in self.held.values())
 
-    def merge(self, name: bytes, record: Record) -> Record:
+    def merge(self, name: bytes, record: JobRecord) -> JobRecord:
         """Merge a copy into a job's record, and return the result."""
         before = self[name]
         merged = merge(before, record)
@@ -69,16 +78,21 @@ class Records:
         if name in self._spare:
             pool, entry = self._spare.pop(name)
             del pool[bisect_left(pool, entry)]
-        if name in self.held and not self._is_offered(name):
-            record = self.held[name]
-            pool = self._pools[
-                2 if record.is_done or record.forgotten else 1 if record.mark.serial else 0
-            ]
-            insort(pool, entry := (record.newest, name))
-            self._spare[name] = pool, entry
-            if len(pool) > SPARE_RECORDS_MAX:
-                _, oldest = pool.pop(0)
-                del self._spare[oldest]
-                dropped = self.held.pop(oldest)
-                for listener in self.on_drop:
-                    listener(oldest, dropped)
+        if name not in self.held or self._is_offered(name):
+            return
+        record = self.held[name]
+        pool = self._pool_for(record)
+        entry = _Spare(record.newest, name)
+        insort(pool, entry)
+        self._spare[name] = pool, entry
+        if len(pool) > SPARE_RECORDS_MAX:
+            oldest = pool.pop(0).name
+            del self._spare[oldest]
+            dropped = self.held.pop(oldest)
+            for listener in self.on_drop:
+                listener(oldest, dropped)
+
+    def _pool_for(self, record: JobRecord) -> list[_Spare]:
+        if record.is_done or record.forgotten:
+            return self._finished
+        return self._periodic if record.mark.serial else self._others

@@ -17,7 +17,14 @@ _STICKY_RUNNER: Final = OFFERS | RUNS | STICKY
 
 
 class Rivals:
-    """The other members, as the local member with this name compares itself with them.
+    """The other members' standing for a job, compared with that of the local member.
+
+    A peer with ``leased_until`` has been removed. Its claim is honoured until then, but it can
+    neither take a job over nor make the local runner yield.
+
+    Args:
+        tables: The other members' entries.
+        name: The local member's name.
 
     Attributes:
         legacy: The peers whose release has no jobs service.
@@ -55,8 +62,9 @@ class Rivals:
         """Return a member whose offer has priority."""
         for peer, row in self.rows(job).items():
             if row.flags & OFFERS and peer.leased_until is None:
-                keeps_it = row.flags & FINAL or row.flags & _STICKY_RUNNER == _STICKY_RUNNER
-                if keeps_it or self._is_ahead(job, peer):
+                # A final return and a sticky runner have priority whatever their rank.
+                is_sticky_runner = row.flags & _STICKY_RUNNER == _STICKY_RUNNER
+                if row.flags & FINAL or is_sticky_runner or self._is_ahead(job, peer):
                     return peer
         return None
 
@@ -72,11 +80,16 @@ class Rivals:
     def has_better_runner(self, job: Job) -> bool:
         """Return whether the local runner must yield to a second one after a pause or partition."""
         for peer, row in self.claims(job).items():
-            if row.flags & RUNS and peer.leased_until is None:
-                by_token = job.spec.is_sticky and row.flags & STICKY and row.token != job.token
-                if row.token > job.token if by_token else self._is_ahead(job, peer):
-                    return True
+            if row.flags & RUNS and peer.leased_until is None and self._wins(job, peer, row):
+                return True
         return False
+
+    def _wins(self, job: Job, peer: Peer, row: Row) -> bool:
+        """Return whether a second runner keeps a job. Both runners must come to the same answer."""
+        are_both_sticky = job.spec.is_sticky and row.flags & STICKY
+        if are_both_sticky and row.token != job.token:
+            return row.token > job.token  # a sticky job stays with its newer runner
+        return self._is_ahead(job, peer)
 
     def has_owner(self, job: Job) -> bool:
         """Return whether another member owns a job's key."""
@@ -93,9 +106,11 @@ class Rivals:
         return job.spec.is_singleton and any(self._outranks(job, peer) for peer in self.legacy)
 
     def _outranks(self, job: Job, peer: Peer) -> bool:
+        """Return whether a peer ranks higher and has the job's tag, even if it has no offer."""
         return self._is_ahead(job, peer) and matches(peer.member.meta, job.spec.tag)
 
     def _is_ahead(self, job: Job, peer: Peer) -> bool:
-        its = score(job.numbers, peer.numbers)
+        """Return whether a peer ranks higher. A tie goes to the name that sorts first."""
+        theirs = score(job.numbers, peer.numbers)
         ours = score(job.numbers, self._numbers)
-        return its > ours or (its == ours and peer.member.name < self._name)
+        return theirs > ours or (theirs == ours and peer.member.name < self._name)

@@ -7,7 +7,7 @@ as behind a firewall, would keep its changes to itself. So whoever waits too lon
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -21,6 +21,13 @@ it waits for. This is also the interval between polls.
 """
 
 
+class _Wait(NamedTuple):
+    """The peers that a job waits for, and the time from which they are polled."""
+
+    poll_at: float
+    peers: list[Peer]
+
+
 class Stalls:
     """The jobs that wait for other members.
 
@@ -32,11 +39,11 @@ class Stalls:
     def __init__(self) -> None:
         self.next_check = math.inf
         self.polled: dict[Peer, None] = {}
-        self._waiting: dict[Job, tuple[float, list[Peer]]] = {}
+        self._waiting: dict[Job, _Wait] = {}
 
     def expect(self, job: Job, peers: Iterable[Peer], at: float) -> None:
         """Poll some peers unless the job has made progress soon after a time."""
-        self._waiting[job] = at + POLL_SECONDS, list(peers)
+        self._waiting[job] = _Wait(at + POLL_SECONDS, list(peers))
         self.next_check = min(self.next_check, at + POLL_SECONDS)
 
     def clear(self, job: Job) -> None:
@@ -45,9 +52,13 @@ class Stalls:
 
     def check(self, now: float) -> None:
         """Add the peers that have kept a job waiting for too long to ``polled``."""
-        if now >= self.next_check:
-            for at, peers in self._waiting.values():
-                if at <= now:
-                    self.polled.update(dict.fromkeys(peers))
-            soonest = min((at for at, _ in self._waiting.values()), default=math.inf)
-            self.next_check = soonest if soonest > now + POLL_SECONDS / 2 else now + POLL_SECONDS
+        if now < self.next_check:
+            return
+        for wait in self._waiting.values():
+            if wait.poll_at <= now:
+                self.polled.update(dict.fromkeys(wait.peers))
+        soonest = min((wait.poll_at for wait in self._waiting.values()), default=math.inf)
+        if soonest > now + POLL_SECONDS / 2:
+            self.next_check = soonest
+        else:  # jobs that are overdue, or nearly so, share one check in each interval
+            self.next_check = now + POLL_SECONDS

@@ -5,11 +5,11 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from trio_gossip.services._jobs.record import Stage
+from trio_gossip.services._jobs.record import PeriodStage
 
 if TYPE_CHECKING:
     from trio_gossip.services._jobs.job import JobSpec
-    from trio_gossip.services._jobs.record import Record
+    from trio_gossip.services._jobs.record import JobRecord, Mark
 
 ON_TIME_SECONDS: Final = 1.0
 """Seconds for which the current period counts as on time, however small ``catch_up`` is."""
@@ -47,14 +47,16 @@ class Action(Enum):
     """Continue from this time, although a later period has begun."""
 
 
-class Step(NamedTuple):
+class ScheduleStep(NamedTuple):
     """What the runner does next."""
 
     action: Action
     period: int
 
 
-def next_step(record: Record, spec: JobSpec, now: int, offered_at: int | None) -> Step | None:
+def next_step(
+    record: JobRecord, spec: JobSpec, now: int, offered_at: int | None
+) -> ScheduleStep | None:
     """Return the next step of an idle runner, or None if it has to wait.
 
     Args:
@@ -68,39 +70,62 @@ def next_step(record: Record, spec: JobSpec, now: int, offered_at: int | None) -
     mark = record.mark
     position = record.position
     assert schedule is not None, "the job is periodic"
-    if not mark.serial:
-        return Step(Action.START, now if offered_at is None else offered_at)
+    if not mark.serial:  # a new job owes no period from before its offer
+        return ScheduleStep(Action.START, now if offered_at is None else offered_at)
+
     horizon = max(schedule.after(now), now + round(1e6 * SKEW_SECONDS))
     if position > horizon:  # another clock was ahead, or ours is behind; waiting could take years
-        return Step(Action.SET_BACK, now)
+        return ScheduleStep(Action.SET_BACK, now)
     if spec.again and mark.is_unfinished:
-        is_late = spec.catch_up is not None and now - mark.period > 1e6 * spec.catch_up
-        if not is_late and (mark.stage is Stage.INTERRUPTED or mark.crashes < CRASHES_MAX):
-            return Step(Action.REPEAT, mark.period)
-        return Step(Action.SKIP, mark.period)
-    if mark.schedule not in (0, schedule.id):  # nothing was owed before the old schedule was due
-        return Step(Action.START, max(position, min(now, mark.due - 1)))
+        action = Action.REPEAT if _may_repeat(mark, spec, now) else Action.SKIP
+        return ScheduleStep(action, mark.period)
+    if mark.schedule not in (0, schedule.id):
+        # The schedule has changed. Nothing was owed before the old schedule was due.
+        return ScheduleStep(Action.START, max(position, min(now, mark.due - 1)))
+    # The schedule was set back from a time that is plausible on this clock, and would now owe
+    # several periods. So the clock that set it back was the wrong one, and those periods have run.
     if position < record.resume <= horizon and schedule.count(position, now, 2) > 1:
-        return Step(Action.START, record.resume)  # the clock that set it back was the wrong one
-    last = max(mark.period - mark.is_unstarted, record.counted)
-    if (latest := schedule.latest(last, now)) is not None:
-        period = first_runnable(spec, last, latest, now)
-        was_offered = offered_at is None or offered_at < latest or spec.catch_up is not None
-        if period <= latest and was_offered:
-            return Step(Action.RUN, period)
-        return Step(Action.SKIP, latest)
-    is_counted = mark.stage is Stage.FOREIGN or record.counted >= mark.period
-    return None if is_counted and not mark.is_unfinished else Step(Action.SKIP, mark.period)
+        return ScheduleStep(Action.START, record.resume)
+
+    # A period that was announced but never started is still owed.
+    begun_until = mark.period - 1 if mark.is_unstarted else mark.period
+    settled_until = max(begun_until, record.counted)
+    if (latest := schedule.latest(settled_until, now)) is not None:
+        period = first_runnable(spec, settled_until, latest, now)
+        # Only catch_up makes up for a period that began while no member offered the job.
+        was_offered = offered_at is None or offered_at < latest
+        if period <= latest and (was_offered or spec.catch_up is not None):
+            return ScheduleStep(Action.RUN, period)
+        return ScheduleStep(Action.SKIP, latest)
+
+    # Nothing is due, but the last period may still have to be reported as missed. A release without
+    # records never says how its run has ended, so its period needs no report.
+    is_counted = mark.stage is PeriodStage.FOREIGN or record.counted >= mark.period
+    if mark.is_unfinished or not is_counted:
+        return ScheduleStep(Action.SKIP, mark.period)
+    return None
+
+
+def _may_repeat(mark: Mark, spec: JobSpec, now: int) -> bool:
+    """Return whether a job with ``again`` runs its unfinished period once more."""
+    if spec.catch_up is not None and now - mark.period > 1e6 * spec.catch_up:
+        return False
+    # A run that was reported as interrupted has not killed its member, so it has no limit.
+    return mark.stage is PeriodStage.INTERRUPTED or mark.crashes < CRASHES_MAX
 
 
 def first_runnable(spec: JobSpec, after: int, latest: int, now: int) -> int:
     """Return the first period after a time that may still run, or a time after ``latest``."""
     schedule = spec.schedule
     assert schedule is not None, "the job is periodic"
-    if spec.catch_up is None:
+    if spec.catch_up is None:  # only the current period runs, however late
         return latest
-    after = max(after, now - round(min(1e6 * spec.catch_up, now)) - 1)
+    window = round(min(1e6 * spec.catch_up, now))  # catch_up may be infinite
+    after = max(after, now - window - 1)
     count = schedule.count(after, latest, CATCH_UP_MAX + 1)
-    if 0 < count <= CATCH_UP_MAX:
+    if count > CATCH_UP_MAX:  # so long a backlog is not made up
+        return latest
+    if count:
         return schedule.after(after)
-    return latest if count or now - latest <= 1e6 * ON_TIME_SECONDS else latest + 1
+    is_on_time = now - latest <= 1e6 * ON_TIME_SECONDS
+    return latest if is_on_time else latest + 1

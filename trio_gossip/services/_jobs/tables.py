@@ -14,13 +14,13 @@ from __future__ import annotations
 import math
 from heapq import merge
 from itertools import islice, takewhile
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import attrs
 
 from trio_gossip._model.members import MemberState
 from trio_gossip._util.lru import LRUDict
-from trio_gossip.services._jobs.record import TIME_MAX, TOKEN_MAX, Mark, Record, without_details
+from trio_gossip.services._jobs.record import TIME_MAX, TOKEN_MAX, JobRecord, Mark, without_details
 from trio_gossip.services._jobs.record import merge as merge_records
 from trio_gossip.services._jobs.scores import numbers
 from trio_gossip.services._jobs.wire import (
@@ -63,6 +63,24 @@ its next change.
 """
 
 
+class OwnEntry(NamedTuple):
+    """An entry of the local table, with the version at which it last changed."""
+
+    version: int
+    row: Row
+
+
+_NO_ENTRY: Final = OwnEntry(0, DELETED)
+
+
+class _Change(NamedTuple):
+    """A job's entry that a peer lacks, and whether its record goes with it. Oldest sorts first."""
+
+    version: int
+    name: bytes
+    has_record: bool
+
+
 @attrs.define(eq=False)
 class Peer:
     """The replication state for one process of another member.
@@ -86,6 +104,7 @@ class Peer:
         rivals: The rival claimants that the peer reported with ``seen``.
         stamp: The peer's latest clock reading, which we echo.
         echo: Our latest clock reading that the peer has echoed.
+        heard_at: The time of the last message that left our copy of its table complete.
         owed: The version at which each record was queued for the peer, oldest first.
         wanted: The version of the last record that was queued for it.
         asked_at: The time of the first request that it has not responded to.
@@ -144,16 +163,18 @@ class Tables:
         self.lingering: list[Peer] = []
         self.by_job: dict[bytes, dict[Peer, Row]] = {}
         self.claimants: dict[bytes, dict[Peer, Row]] = {}
-        self.own: dict[bytes, tuple[int, Row]] = {}
+        self.own: dict[bytes, OwnEntry] = {}
         self.head = 0
         self.urgent = 0
         self.fence = 0
         self._last_session = 0
         self._records = records
         self._deleted: dict[bytes, int] = {}
+        """The versions of the deletions in ``own``, oldest first."""
         self._disputed: dict[bytes, None] = {}
         """The jobs that have more than one entry in ``claimants``."""
         self._dropped: LRUDict[str, None] = LRUDict()
+        """The names of removed members that had entries."""
         self._changed = changed
 
     def next_token(self, wall_us: int) -> int:
@@ -163,23 +184,23 @@ class Tables:
 
     def write(self, name: bytes, row: Row) -> None:
         """Set an entry of the local table. A change of only the period waits for a message."""
-        before = self.own.get(name, (0, DELETED))[1]
+        before = self.own.get(name, _NO_ENTRY).row
         if before != row:
             self.head += 1
             if (before.flags, before.token) != (row.flags, row.token):
                 self.urgent = self.head
-            self.own.pop(name, None)
-            self.own[name] = self.head, row
+            self.own.pop(name, None)  # the entry moves to the end, to keep the order of versions
+            self.own[name] = OwnEntry(self.head, row)
             self._deleted.pop(name, None)
             if row == DELETED:
                 self._deleted[name] = self.head
 
-    def learn(self, name: bytes, record: Record) -> None:
+    def learn(self, name: bytes, record: JobRecord) -> None:
         """Merge a copy that has not come in a message into a job's record."""
         self.fence = max(self.fence, record.newest)
         self._records.merge(name, record)
 
-    def publish(self, name: bytes, record: Record) -> None:
+    def publish(self, name: bytes, record: JobRecord) -> None:
         """Merge a copy into a job's record, and send the result to all peers."""
         self.learn(name, record)
         self.head += 1
@@ -187,22 +208,31 @@ class Tables:
             _queue(peer, name, self.head)
 
     def _owe(self, peer: Peer, names: Iterable[bytes]) -> None:
+        """Queue records for one peer. Each has its own version, so a message can end after any."""
         for name in names:
             self.head += 1
             _queue(peer, name, self.head)
 
     def _for_new_session(self, peer: Peer) -> list[bytes]:
-        """Return the jobs whose records a peer gets. Another runner speaks for its singleton."""
+        """Return the jobs whose records a peer gets when its session starts.
+
+        A success or a schedule keeps work from being repeated, so every member sends those. Any
+        other record is left to the job's runner, if a third member runs the job.
+        """
+        if not peer.keeps_records:
+            return []
         return [
             name
-            for name, record in (self._records.held if peer.keeps_records else {}).items()
-            if record.is_done
-            or record.mark.serial
-            or all(
-                other is peer or not (other.keeps_records and row.flags & RUNS)
-                for other, row in self.claimants.get(name, {}).items()
-            )
+            for name, record in self._records.held.items()
+            if record.is_done or record.mark.serial or not self._is_sent_by_runner(name, peer)
         ]
+
+    def _is_sent_by_runner(self, name: bytes, receiver: Peer) -> bool:
+        """Return whether a third member runs a job, and so sends its record to the receiver."""
+        return any(
+            peer is not receiver and peer.keeps_records and row.flags & RUNS
+            for peer, row in self.claimants.get(name, {}).items()
+        )
 
     def bequeath(self) -> None:
         """Send the newest peers the records that no other member has a reason to spread."""
@@ -226,8 +256,9 @@ class Tables:
 
     def add(self, member: Member, wall_us: int) -> None:
         """Start a session with a member."""
+        # The wall clock puts the number above those of an earlier process with our name.
         self._last_session = max(self._last_session + 1, wall_us)
-        peer = self.peers[member.name] = Peer(
+        peer = Peer(
             member,
             self._last_session,
             numbers(member.name),
@@ -235,6 +266,7 @@ class Tables:
             is_legacy=not has_jobs_service(member),
             had_rows=member.name in self._dropped,
         )
+        self.peers[member.name] = peer
         self._dropped.pop(member.name, None)
         self._owe(peer, self._for_new_session(peer))
 
@@ -247,8 +279,8 @@ class Tables:
             self._note_token(name, peer.rows[name].token)
         if peer.rows:
             self._dropped.put(peer.member.name, None, DROPPED_MAX)
-        held = CLAIMS | LEASED
-        self._drop(peer, [name for name, row in peer.rows.items() if row.flags & held != held])
+        leased = CLAIMS | LEASED
+        self._drop(peer, [name for name, row in peer.rows.items() if row.flags & leased != leased])
         if peer.rows:
             self.lingering.append(peer)
 
@@ -269,9 +301,24 @@ class Tables:
             self._set(peer, name, DELETED)
 
     def _set(self, peer: Peer, name: bytes, row: Row) -> None:
+        """Apply a new, changed or deleted entry of a peer."""
+        self._index(peer, name, row)
+        # A claim that is still waiting may never run, so its token stays out of the record.
+        is_waiting_claim = row.flags & CLAIMS and not row.flags & RUNS
+        if row.token and not is_waiting_claim:
+            self._note_token(name, row.token)
+        if row.flags and not peer.keeps_records:
+            self._exchange_periods(peer, name, row)
+        self._records.review(name)
+        self._changed(name, row)
+
+    def _index(self, peer: Peer, name: bytes, row: Row) -> None:
+        """Store a peer's entry in each index to which it belongs, and remove it from the others."""
         if row.flags:
-            peer.rows[name] = self.by_job.setdefault(name, {})[peer] = row
-        elif peer.rows.pop(name, None) is not None:
+            peer.rows[name] = row
+            self.by_job.setdefault(name, {})[peer] = row
+        elif name in peer.rows:  # an entry without flags is a deletion
+            del peer.rows[name]
             _discard(self.by_job, name, peer)
         if row.flags & CLAIMS:
             peer.claims[name] = None
@@ -283,38 +330,36 @@ class Tables:
             self._disputed[name] = None
         else:
             self._disputed.pop(name, None)
-        if row.token and row.flags & (CLAIMS | RUNS) != CLAIMS:
-            self._note_token(name, row.token)
-        if row.flags and not peer.keeps_records:
-            self._exchange_periods(peer, name, row)
-        self._records.review(name)
-        self._changed(name, row)
 
     def _note_token(self, name: bytes, token: int) -> None:
         if token > self._records[name].token:
-            self._records.merge(name, Record(token))
+            self._records.merge(name, JobRecord(token))
 
     def _exchange_periods(self, peer: Peer, name: bytes, row: Row) -> None:
         """Learn the period of a release without records, or correct it."""
         record = self._records[name]
-        (serial, start) = row.period
-        mark = Mark(start, serial, origin=serial)
-        is_newer = serial > record.mark.serial
-        if serial and start <= TIME_MAX:
-            if is_newer and start < record.mark.period and row.flags & RUNS:  # a clock was wrong
-                self._records.merge(name, Record(epoch=serial, resume=record.position, mark=mark))
-            elif serial >= record.epoch:
-                self._records.merge(name, Record(epoch=record.epoch, mark=mark))
-        if row.period < self._outgoing(name).period:
-            self._owe(peer, [name])
+        period = row.period
+        if period.serial and period.start <= TIME_MAX:  # the wire format does not limit this time
+            mark = Mark(period.start, period.serial, origin=period.serial)
+            # A runner that has begun an earlier period at a later serial shows that a clock was
+            # wrong. That sets the schedule back, as a runner with records would.
+            has_gone_back = mark.serial > record.mark.serial and mark.period < record.mark.period
+            if has_gone_back and row.flags & RUNS:
+                set_back = JobRecord(epoch=mark.serial, resume=record.position, mark=mark)
+                self._records.merge(name, set_back)
+            elif mark.serial >= record.epoch:  # a period from before a set-back would undo it
+                self._records.merge(name, JobRecord(epoch=record.epoch, mark=mark))
+        if period < self._outgoing(name).period:
+            self._owe(peer, [name])  # such a peer gets the entry without the record
 
     def _outgoing(self, name: bytes) -> Row:
         """Return the local entry of a job as it is sent."""
-        row = self.own.get(name, (0, DELETED))[1]
+        row = self.own.get(name, _NO_ENTRY).row
         if not row.period.serial:
             return row
         mark = self._records[name].mark
-        if 0 < mark.due <= mark.at and mark.period > 1:
+        is_late_attempt = 0 < mark.due <= mark.at  # the next period had already begun
+        if is_late_attempt and mark.period > 1:  # the serial below must not be 0
             # A release without records keeps the period with the highest serial, so a late attempt
             # would make it forget a later period. It never catches up, so it needs no such attempt.
             return row._replace(period=Period(mark.period - 1, mark.period - 1))
@@ -324,7 +369,7 @@ class Tables:
         self, me: Member, peer: Peer, room: int, now: float, *, is_request: bool, is_settled: bool
     ) -> bytes:
         """Encode the changes that a peer lacks, oldest first, in at most ``room`` bytes."""
-        rivals = {
+        rivals = {  # the other claimants of the jobs that the peer claims
             other.id: None
             for name in self._disputed
             if name in peer.claims
@@ -350,7 +395,7 @@ class Tables:
             rivals=list(rivals)[:RIVALS_MAX],
             rows=[],
         )
-        if peer.its_session and peer.acked < self.head:
+        if peer.its_session and peer.acked < self.head:  # without its session, it would ignore them
             self._fill(message, peer, room - len(encode(message)))
         if is_request:
             peer.sent = max(self.urgent, peer.wanted)
@@ -359,82 +404,115 @@ class Tables:
     def _fill(self, message: Message, peer: Peer, room: int) -> None:
         """Add the changes that fit. A record follows the current entry of its job."""
         rows: dict[bytes, Row] = {}
-        owed = ((version, name, peer.keeps_records) for name, version in peer.owed.items())
-        for version, name, is_record in merge(self._after(peer.acked), owed):
+        owed = (_Change(version, name, peer.keeps_records) for name, version in peer.owed.items())
+        for version, name, has_record in merge(self._changes_after(peer.acked), owed):
             row = self._outgoing(name)
-            record = self._records.held.get(name) if is_record else None
-            if record is not None and not peer.keeps_details:
-                record = without_details(record)
-            room -= 0 if name in rows else row_size(name, row)
-            room -= 0 if record is None else record_size(record)
+            if name not in rows:  # a job may have both a changed entry and an owed record
+                room -= row_size(name, row)
+            record = self._records.held.get(name) if has_record else None
+            if record is not None:
+                if not peer.keeps_details:
+                    record = without_details(record)
+                room -= record_size(record)
             if room < 0:
                 break
-            rows[name], message.upto = row, version
+            rows[name] = row
+            message.upto = version
             if record is not None:
                 message.records[name] = record
-        else:
+        else:  # everything fits; any later versions were records for other peers
             message.upto = self.head
         message.rows = list(rows.items())
 
     def backlog(self, peer: Peer, most: int) -> int:
         """Return the number of changes that a peer lacks. The count may stop at ``most``."""
-        latest = islice(reversed(self.own.values()), most)
-        return len(peer.owed) + sum(1 for _ in takewhile(lambda it: it[0] > peer.acked, latest))
+        newest = islice(reversed(self.own.values()), most)
+        lacking = takewhile(lambda entry: entry.version > peer.acked, newest)
+        return len(peer.owed) + sum(1 for _ in lacking)
 
-    def _after(self, version: int) -> Iterable[tuple[int, bytes, bool]]:
-        found: list[tuple[int, bytes, bool]] = []
-        for name, (at, _) in reversed(self.own.items()):
-            if at <= version:
+    def _changes_after(self, version: int) -> Iterable[_Change]:
+        """Return the changes of local entries after a version, oldest first."""
+        found: list[_Change] = []
+        for name, entry in reversed(self.own.items()):
+            if entry.version <= version:
                 break
-            found.append((at, name, False))
+            found.append(_Change(entry.version, name, has_record=False))
         return reversed(found)
 
     def receive(self, peer: Peer, message: Message, now: float) -> None:
         """Apply a message. Messages may be delayed, duplicated or reordered."""
-        if message.session > peer.its_session:  # the peer has dropped its state for us
-            peer.its_session = message.session
-            peer.keeps_records = message.keeps_records
-            peer.keeps_details = message.keeps_details
-            self._restart(peer)
-        if peer.session < message.your_session < TOKEN_MAX:  # our predecessor's clock was ahead
-            peer.session = self._last_session = max(self._last_session, message.your_session) + 1
-            self._restart(peer)
-        is_current = (message.session, message.your_session) == (peer.its_session, peer.session)
-        if not is_current or max(message.received, message.complete) > self.head:
-            return
+        self._update_sessions(peer, message)
+        if message.session != peer.its_session or message.your_session != peer.session:
+            return  # its versions refer to state that one side has dropped
+        if max(message.received, message.complete) > self.head:
+            return  # it acknowledges a version that our table has never had
         self.fence = max(self.fence, message.fence)
         if message.received > peer.acked:
             peer.acked = message.received
             for name in list(takewhile(lambda name: peer.owed[name] <= peer.acked, peer.owed)):
                 del peer.owed[name]
-        is_latest = message.head >= peer.head
+
+        is_latest = message.head >= peer.head and message.stamp >= peer.stamp
         peer.head = max(peer.head, message.head)
+        # The changes apply only if they leave no gap after those that we have, and add to them.
         if message.base <= peer.received < message.upto:
-            if not peer.received:
-                self._drop(peer, list(peer.rows))
-            for name, row in message.rows:
-                if name not in peer.rows and row.flags and len(peer.rows) >= ROWS_MAX:
-                    return
-                self._set(peer, name, row)
-            for name, record in message.records.items():
-                known = self._records.merge(name, record)
-                if not peer.keeps_details:  # it cannot forget, and would send its copy back forever
-                    known = without_details(merge_records(record, without_details(known)))
-                if known == record:
-                    peer.owed.pop(name, None)
-                else:
-                    self._owe(peer, [name])
+            if not self._apply_rows(peer, message):
+                return
+            self._apply_records(peer, message)
             peer.received = message.upto
-        if is_latest and peer.received == peer.head and message.stamp >= peer.stamp:
+
+        # A claim is safe only if its acknowledgement comes with everything that the peer had
+        # written by then. So the acknowledgement counts only when our copy is complete.
+        if is_latest and peer.received == peer.head:
             peer.complete = peer.head
             peer.stamp = message.stamp
             peer.heard_at = now
             if message.complete >= peer.seen:
                 peer.seen = message.complete
                 peer.rivals = message.rivals
+                # An echo from the future must not extend a lease.
                 peer.echo = max(peer.echo, min(message.echo / 1e6, now))
 
+    def _update_sessions(self, peer: Peer, message: Message) -> None:
+        """Restart the replication if a message shows that either side needs a new session."""
+        if message.session > peer.its_session:  # the peer has dropped its state for us
+            peer.its_session = message.session
+            peer.keeps_records = message.keeps_records
+            peer.keeps_details = message.keeps_details
+            self._restart(peer)
+        if peer.session < message.your_session < TOKEN_MAX:
+            # An earlier process with our name had a clock that was ahead. The peer would ignore us
+            # until our number exceeds that process's. The bound keeps the new number encodable.
+            self._last_session = max(self._last_session, message.your_session) + 1
+            peer.session = self._last_session
+            self._restart(peer)
+
+    def _apply_rows(self, peer: Peer, message: Message) -> bool:
+        """Apply a message's entries. Return False if the peer has more than ``ROWS_MAX``."""
+        if not peer.received:  # a new session sends the whole table, which replaces our old copy
+            self._drop(peer, list(peer.rows))
+        for name, row in message.rows:
+            is_new = row.flags and name not in peer.rows
+            if is_new and len(peer.rows) >= ROWS_MAX:
+                return False
+            self._set(peer, name, row)
+        return True
+
+    def _apply_records(self, peer: Peer, message: Message) -> None:
+        """Merge a message's records, and queue ours for the peer where they know more."""
+        for name, record in message.records.items():
+            known = self._records.merge(name, record)
+            if not peer.keeps_details:
+                # Compare with the copy that this peer would have after receiving ours. It cannot
+                # forget a job, so the two of us would otherwise exchange copies for ever.
+                known = without_details(merge_records(record, without_details(known)))
+            if known == record:
+                peer.owed.pop(name, None)
+            else:
+                self._owe(peer, [name])
+
     def _restart(self, peer: Peer) -> None:
+        """Replicate from the start in both directions. The peer's old entries stay until then."""
         peer.received = 0
         peer.head = 0
         peer.complete = 0
@@ -447,8 +525,9 @@ class Tables:
 
 def _queue(peer: Peer, name: bytes, version: int) -> None:
     if not peer.is_legacy:
-        peer.owed.pop(name, None)
-        peer.owed[name] = peer.wanted = version
+        peer.owed.pop(name, None)  # the record moves to the end, to keep the order of versions
+        peer.owed[name] = version
+        peer.wanted = version
 
 
 def _discard(index: dict[bytes, dict[Peer, Row]], name: bytes, peer: Peer) -> None:

@@ -11,6 +11,7 @@ MODULES = (
     *(f"services._jobs.{name}" for name in ("board", "job", "schedule", "service")),
 )
 WITH_RECORDS = tuple(f"services._jobs.{name}" for name in ("duty", "periodic", "record"))
+OF_WORKING_TREE = tuple(f"services._jobs.{name}" for name in ("once", "singleton", "record_codec"))
 
 
 class Build:
@@ -20,8 +21,11 @@ class Build:
         self.program = program
         ours = _unload() if folder else {}
         sys.path[:0] = [str(folder)] if folder else []
+        names = MODULES + WITH_RECORDS * program.keeps_records
+        if not folder:
+            names += OF_WORKING_TREE
         try:
-            for name in MODULES + WITH_RECORDS * program.keeps_records:
+            for name in names:
                 module = vars(importlib.import_module(f"trio_gossip.{name}"))
                 vars(self).update({k: v for k, v in module.items() if not k.startswith("__")})
         finally:

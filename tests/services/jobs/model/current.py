@@ -78,7 +78,8 @@ class CurrentProgram(Program):
                 period = None if self.is_current and getattr(duty, "_served", None) else duty.period
                 run = self.function(work, duty.job, period, lambda: duty.watch(world.now))
                 outcome = yield from run
-                duty.end(world.now, build.Outcome[outcome.upper()])
+                outcomes = getattr(build, "RunOutcome", None) or build.Outcome  # its earlier name
+                duty.end(world.now, outcomes[outcome.upper()])
                 self.unpark(work.key)
             elif not (duty.is_over or self.release_if_idle(duty.job)):
                 yield seconds + 1e-9

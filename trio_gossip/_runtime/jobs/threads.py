@@ -1,0 +1,108 @@
+"""The threads in which a member runs the plain functions of its jobs."""
+
+from __future__ import annotations
+
+import threading
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from concurrent.futures import Future
+
+    from trio_gossip._runtime.jobs.run import RunState
+
+THREADS_MAX: Final = 64
+"""Maximum number of scheduled and once-only jobs whose plain functions run at once on one member.
+Further runs wait, and that counts towards their ``timeout``.
+"""
+
+
+def in_this_run(function: Callable[[], None]) -> Callable[[object], None]:
+    """Return a thread-safe done callback that schedules ``function`` in the current trio run."""
+    token = trio.lowlevel.current_trio_token()
+
+    def call(_: object) -> None:
+        with suppress(trio.RunFinishedError):
+            token.run_sync_soon(function)
+
+    return call
+
+
+class Threads:
+    """The threads in which a member runs plain functions.
+
+    Attributes:
+        waiting: Returns a block that lasts while a thread works. The test kit holds its clock then.
+    """
+
+    def __init__(self) -> None:
+        self.waiting: Callable[[], AbstractAsyncContextManager[object]] = nullcontext
+        self._limiter = trio.CapacityLimiter(THREADS_MAX)
+
+    async def call(self, run: RunState, function: Callable[[], Any]) -> Any:
+        """Call a function in a thread, and wait for it even when cancelled.
+
+        A thread cannot be interrupted, and the job must not move while the thread is at work.
+        """
+        from concurrent.futures import Future  # only a plain function needs it
+
+        ended: Future[Any] = Future()
+
+        def work() -> None:
+            if ended.set_running_or_notify_cancel():  # False if the run was cancelled first
+                try:
+                    ended.set_result(function())
+                except Exception as error:
+                    ended.set_exception(error)
+                except BaseException as error:  # it must not stop the member
+                    ended.set_exception(RuntimeError(f"the function raised {error!r}"))
+
+        # A singleton's thread may never end, so it takes no shared slot, and the test kit's clock
+        # waits for it only briefly.
+        is_endless = run.is_singleton
+        limiter = trio.CapacityLimiter(1) if is_endless else self._limiter
+        returned = threading.Event()
+        is_in_kit = self.waiting is not nullcontext
+        if is_endless and is_in_kit:
+            trio.lowlevel.spawn_system_task(self._wait_briefly, returned)
+        try:
+            async with nullcontext() if is_endless else self.waiting():
+                await trio.to_thread.run_sync(work, abandon_on_cancel=True, limiter=limiter)
+        except trio.Cancelled:
+            if not await self._stop_thread(run, ended):
+                raise
+            run.received.clear()  # no cancellation has reached the thread, so its return counts
+        except KeyboardInterrupt:  # trio raises it in the main task, and cancels nothing
+            run.stop()
+            if await self._stop_thread(run, ended) and not ended.exception():
+                # Nobody will await a result that the thread has returned, so that work is not done.
+                run.is_finished = not (run.has_given_up or hasattr(ended.result(), "__await__"))
+            raise
+        finally:
+            returned.set()
+        return ended.result()
+
+    async def _wait_briefly(self, returned: threading.Event) -> None:
+        """Hold the kit's clock long enough for a singleton's thread to return an awaitable."""
+        async with self.waiting():
+            await trio.to_thread.run_sync(returned.wait, 0.25, abandon_on_cancel=True)
+
+    async def _stop_thread(self, run: RunState, thread: Future[Any]) -> bool:
+        """Tell the thread of a cancelled run to stop, and wait for its outcome.
+
+        Returns False if there is none: the function has not been called, or the run has given up
+        waiting.
+        """
+        if thread.cancel():
+            return False
+        run.stopping.set()
+        run.thread = thread
+        ended = trio.Event()
+        thread.add_done_callback(in_this_run(ended.set))
+        with run.thread_scope:
+            async with self.waiting():
+                await ended.wait()
+        return thread.done()
