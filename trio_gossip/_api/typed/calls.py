@@ -91,9 +91,9 @@ def _check_handler(call: BaseCall[Any, Any], function: Any, *, is_async: bool) -
     inner = inspect.unwrap(function)
     if not is_async and inspect.iscoroutinefunction(function):
         raise TypeError(f"{what} must be a plain function, because it runs in a thread")
-    is_plain = inspect.isroutine(inner) and not any(
-        map(inspect.iscoroutinefunction, (function, inner))
-    )
+    # A lambda, a callable object or the wrapper of an async function may return an awaitable.
+    is_coroutine = inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(inner)
+    is_plain = inspect.isroutine(inner) and not is_coroutine
     if is_async and is_plain and inner.__name__ != "<lambda>":
         raise TypeError(f"{what} must be an async function")
     check_arguments(what, function)
@@ -103,7 +103,7 @@ def check_arguments(what: str, function: Any) -> None:
     """Raise TypeError unless a handler can be called with a request."""
     try:
         signature = signature_of(function, follow_wrapped=False)
-    except ValueError:  # a built-in function
+    except ValueError:  # a built-in function may have no signature
         return
     try:
         signature.bind(None)

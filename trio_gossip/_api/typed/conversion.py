@@ -14,16 +14,11 @@ from typing import TYPE_CHECKING, Any, Final, get_args, get_origin
 import attrs
 
 from trio_gossip._api.typed.deferred import complete
-from trio_gossip._api.typed.round_trip import (
-    HIDDEN_SECRET,
-    find_change,
-    is_equal,
-    is_model,
-    is_record,
-    union_classes,
-)
+from trio_gossip._api.typed.hints import is_model, is_record, union_classes
+from trio_gossip._api.typed.marks import attach, detach
+from trio_gossip._api.typed.round_trip import HIDDEN_SECRET, find_change, is_equal
 from trio_gossip._api.typed.shapes import is_unchanged, needs_conversion, schema_types
-from trio_gossip._api.typed.unset import apply_marks, attach, detach, find_marks, without_unset
+from trio_gossip._api.typed.unset import apply_marks, find_marks, without_omitted, without_unset
 from trio_gossip._util.text import in_one_line
 
 if TYPE_CHECKING:
@@ -33,7 +28,9 @@ PROBLEMS_NAMED: Final = 5
 """Maximum number of fields that an error names for one payload. The others are only counted."""
 
 _PROBLEM_CHARACTERS: Final = 300
+
 _DEFERRED: Final = frozenset(["generator", "table"])
+"""The types of a schema whose values pydantic leaves unvalidated; see ``deferred.py``."""
 
 
 class Codec:
@@ -56,24 +53,26 @@ class Codec:
         if isinstance(kind, str):
             raise TypeError(f"{what} needs the type itself, not its name {kind!r}")
         try:
-            self._pydantic = found = _with_pydantic(kind)
-            functions = (found.dump, found.load) if found else _with_msgspec(kind)
-            self.dump_unchecked, self._load_json = functions
+            self._pydantic = _with_pydantic(kind)
+            library = self._pydantic or _Msgspec(kind)
         except ModuleNotFoundError as error:
             text = f'a declaration needs {error.name}: install it, or the extra "types"'
             raise ModuleNotFoundError(text, name=error.name) from None
         except (TypeError, NameError, NotImplementedError) as error:
             # msgspec raises the last for attrs features that it lacks, such as ``takes_self``.
             raise TypeError(f"{what} cannot have the type {kind!r}: {error}") from None
+        self.dump_unchecked: Callable[[object], bytes] = library.dump
+        self._load_json: Callable[[bytes], Any] = library.load
         self._choices = union_classes(kind)
         self._records = _outer_records(kind)
 
     def dump_result(self, value: object) -> bytes:
         """Encode what a handler returns, which may be a dict or an ORM's row for a model."""
         # Validators expect input, and may refuse or change a value that is of the type already.
-        is_checked = self._pydantic and not self._pydantic.types & _DEFERRED
+        # So the value is first tried as it is, if pydantic checks types while it writes.
+        is_checked = self._pydantic is not None and not self._pydantic.types & _DEFERRED
         if is_checked and not needs_conversion(value, self._records):
-            with suppress(TypeError):
+            with suppress(TypeError):  # it is of another type, which conversion may mend
                 return self.dump(value)
         try:
             converted = self._pydantic.convert(value) if self._pydantic else value
@@ -82,58 +81,99 @@ class Codec:
         return self.dump(converted)
 
     def dump(self, value: object) -> bytes:
-        """Encode a value. Raise TypeError if it is not of this type, or would not arrive as it."""
+        """Encode a value. Raise TypeError if it is not of this type, or would not arrive as it.
+
+        The JSON is read back, so that a value which no receiver could read fails at its sender.
+        """
         if not isinstance(value, self._class):
             expected = self._class.__name__
             found = type(value).__name__
             raise TypeError(f"{self.what} must be {expected}, not {found}")
+
         types = self._pydantic.types if self._pydantic else set[str]()
+        has_defaults = "default" in types
+        marks = None
         try:
-            value = complete(value, validate=False) if types & _DEFERRED else value
+            if types & _DEFERRED:
+                value = complete(value, validate=False)
             data = self.dump_unchecked(value)
-            marks = "default" in types and "model" in types and find_marks(value, omit=False)
+            if has_defaults and "model" in types:  # otherwise no field can be unset
+                marks = find_marks(value, omit=False)
         except Exception as error:
             raise self._misfit(error) from None
+
         try:
             read = self._load_json(data)
         except Exception as error:
             if marked := self._omit_defaults(value, data, error):
                 return marked
             raise self._misfit(error) from None
-        if not is_unchanged(value, read) or (b"*" in data and HIDDEN_SECRET in data):
-            if "default" in types and (marked := self._omit_defaults(value, data, read)):
-                return marked
-            change = find_change(value, read, self._choices, data, exact=False)
-            if change := change or self._find_drift(read, data):
-                raise TypeError(f"{self.what} cannot be sent: {change}")
-            if not self._pydantic:  # the further fields of a subclass may be private
-                return self.dump_unchecked(read)
+
+        # JSON with a hidden secret gets the closer look whatever == says. The search for one byte
+        # comes first because it is faster.
+        if is_unchanged(value, read) and not (b"*" in data and HIDDEN_SECRET in data):
+            return attach(data, marks, omit=False)
+
+        if has_defaults and (marked := self._omit_defaults(value, data, read)):
+            return marked
+        # The first reading may normalize the value, if it loses nothing and a second one keeps it.
+        change = find_change(value, read, self._choices, data, exact=False)
+        if not change:
+            change = self._find_drift(read, data)
+        if change:
+            raise TypeError(f"{self.what} cannot be sent: {change}")
+        if not self._pydantic:  # msgspec writes a subclass's further fields, which may be private
+            return self.dump_unchecked(read)
         return attach(data, marks, omit=False)
 
     def _misfit(self, error: Exception) -> TypeError:
         return TypeError(f"{self.what} does not fit its type: {_describe(error)}")
 
     def _omit_defaults(self, value: object, data: bytes, outcome: object) -> bytes | None:
-        """Mark the defaults as not to be validated, if that mends the outcome of reading them."""
-        with suppress(Exception):
+        """Return a payload whose receiver skips the defaults, or None if that mends nothing.
+
+        pydantic does not validate a default, so a valid model may hold one that reading would
+        refuse or change, as in ``name: str = None``.
+
+        Args:
+            value: The value to send.
+            data: Its JSON.
+            outcome: What reading that JSON has returned or raised.
+        """
+        if not self._pydantic:
+            return None
+        with suppress(Exception):  # the caller reports the original problem
             marked = attach(data, find_marks(value, omit=True), omit=True)
-            if not self._pydantic or is_equal(read := self._load(marked), outcome):
+            read = self._load(marked)
+            if is_equal(read, outcome):  # the defaults make no difference
                 return None
-            again = self._load(self.dump_unchecked(read) + marked[len(data) :])
-            change = find_change(value, read, self._choices, data, exact=False)
-            if not (change or find_change(read, again, self._choices, data, exact=True)):
-                return marked
+            # The same two checks as in `dump`: one reading loses nothing, a second changes nothing.
+            encoded_marks = marked[len(data) :]
+            read_again = self._load(self.dump_unchecked(read) + encoded_marks)
+            if find_change(value, read, self._choices, data, exact=False):
+                return None
+            if find_change(read, read_again, self._choices, data, exact=True):
+                return None
+            return marked
         return None
 
     def _load(self, data: bytes) -> Any:
-        body, marks = detach(data)
+        """Decode a payload, and apply its marks. This may raise anything."""
+        body, marks, omits_defaults = detach(data)
+        if marks is None:
+            return self._load_json(body)
+        if omits_defaults:
+            body = without_omitted(body, marks)
         value = self._load_json(body)
-        if marks and self._pydantic and "movable" in self._pydantic.types:
-            # Marks go by position, and a validator may have moved or dropped items.
+
+        if self._pydantic and "movable" in self._pydantic.types:
+            # Marks go by position, and a validator may have moved or dropped items. If the value
+            # has changed, reading it again without its unset fields shows where those are now.
             with suppress(Exception):  # this version may require a field that was not set
                 if not body.startswith(self.dump_unchecked(value)):
-                    marks = find_marks(self._load_json(without_unset(body, marks)), omit=False)
-        if marks:
+                    sparse = self._load_json(without_unset(body, marks))
+                    marks = find_marks(sparse, omit=False)
+        if marks is not None:
             apply_marks(value, marks)
         return value
 
@@ -157,10 +197,6 @@ class Codec:
             raise ValueError(f"{what or self.what} does not fit: {_describe(error)}") from None
 
 
-if TYPE_CHECKING:
-    _Functions = tuple[Callable[[object], bytes], Callable[[bytes], Any]]
-
-
 def _without_parameters(kind: Any) -> Any:
     """Return ``Page`` for the pydantic model ``Page[int]``, and any other class as it is."""
     return getattr(kind, "__pydantic_generic_metadata__", {}).get("origin") or kind
@@ -168,9 +204,10 @@ def _without_parameters(kind: Any) -> Any:
 
 def _outer_records(kind: Any) -> tuple[type, ...]:
     """Return the records that a type names, without those in their fields."""
-    if is_record(origin := get_origin(kind) or kind):
+    origin = get_origin(kind) or kind
+    if is_record(origin):
         return (_without_parameters(origin),)
-    return tuple(record for each in get_args(kind) for record in _outer_records(each))
+    return tuple(record for argument in get_args(kind) for record in _outer_records(argument))
 
 
 def _with_pydantic(kind: Any) -> _Pydantic | None:
@@ -200,7 +237,8 @@ class _Pydantic:
     def convert(self, value: object) -> object:
         """Validate a result, as FastAPI does."""
         # Outside a record, a type such as Base64Str would decode a value that is decoded already.
-        if self.types & {"function-after", "json"} and not self.types & {"model", "dataclass"}:
+        may_decode = self.types & {"function-after", "json"}
+        if may_decode and not self.types & {"model", "dataclass"}:
             return value
         return self._adapter.validator.validate_python(value, from_attributes=True, by_name=True)
 
@@ -210,7 +248,9 @@ class _Pydantic:
         if not self.types & _DEFERRED:
             try:
                 return write(value, by_alias=False, round_trip=True, warnings="error")
-            except ValueError:  # only a default may be of another type than its field
+            except ValueError:
+                # Only a default may be of another type than its field. For any other value that
+                # does not fit, this raises again.
                 write(value, round_trip=True, warnings="error", exclude_defaults=True)
                 if "default" not in self.types:
                     raise
@@ -227,21 +267,55 @@ class _Pydantic:
         return complete(value, validate=True) if self.types & _DEFERRED else value
 
 
-def _with_msgspec(kind: Any) -> _Functions:
-    """Return the functions for a type that pydantic does not know. It may contain models."""
+class _Msgspec:
+    """The calls to msgspec for a type that pydantic does not know. The type may contain models.
+
+    Attributes:
+        dump: Encodes a value.
+        load: Decodes and validates JSON.
+    """
+
+    def __init__(self, kind: Any) -> None:
+        import msgspec
+
+        models = _find_models(kind)
+
+        def dump_model(value: object) -> object:
+            codec = next((models[base] for base in type(value).__mro__ if base in models), None)
+            if codec is None:
+                raise TypeError(f"{type(value).__name__} is not part of the type")
+            without_marks = codec.dump(value).rstrip()  # they count only at the end of a payload
+            return msgspec.Raw(without_marks)
+
+        def load_model(model: type, value: object) -> object:
+            return models[model].load(msgspec.json.encode(value))
+
+        self.dump = msgspec.json.Encoder(enc_hook=dump_model).encode
+        self.load = msgspec.json.Decoder(kind, dec_hook=load_model).decode
+
+
+def _find_models(kind: Any) -> dict[object, Codec]:
+    """Return a codec for each pydantic model in a type, which msgspec cannot convert itself.
+
+    Raises:
+        TypeError: The type contains a class that cannot be sent. msgspec itself would reject that
+            class only when a value arrives.
+    """
     import msgspec
     import msgspec.inspect
 
     models: dict[object, Codec] = {}
+    # msgspec describes a type as a graph of structs and tuples, with cycles if it is recursive.
     pending: list[Any] = [msgspec.inspect.type_info(kind)]
     seen: set[int] = set()
-    while pending:  # msgspec itself rejects an unknown class only when a value arrives
+    while pending:
         part = pending.pop()
         if isinstance(part, msgspec.inspect.CustomType):
             if not is_model(part.cls):
                 raise TypeError(f"{part.cls.__name__} is no model, dataclass or attrs class")
-            for each in {part.cls, _without_parameters(part.cls)}:
-                models[each] = Codec(each, each.__name__)
+            # A value of a generic model may have been made without the parameters.
+            for model in {part.cls, _without_parameters(part.cls)}:
+                models[model] = Codec(model, model.__name__)
         elif type(part) is tuple:
             pending += part
         elif isinstance(part, msgspec.Struct) and id(part) not in seen:
@@ -249,37 +323,31 @@ def _with_msgspec(kind: Any) -> _Functions:
             if isinstance(part, msgspec.inspect.DataclassType):
                 _check_public(part.cls)
             pending += msgspec.structs.astuple(part)
-
-    def dump_model(value: object) -> object:
-        codec = next((models[each] for each in type(value).__mro__ if each in models), None)
-        if codec is None:
-            raise TypeError(f"{type(value).__name__} is not part of the type")
-        return msgspec.Raw(codec.dump(value).rstrip())
-
-    def load_model(model: type, value: object) -> object:
-        return models[model].load(msgspec.json.encode(value))
-
-    encoder = msgspec.json.Encoder(enc_hook=dump_model)
-    return encoder.encode, msgspec.json.Decoder(kind, dec_hook=load_model).decode
+    return models
 
 
 def _check_public(kind: type) -> None:
     """Raise TypeError if an attrs class needs a private field, which msgspec does not write."""
-    for field in attrs.fields(kind) if attrs.has(kind) else ():
-        if field.name.startswith("_") and (field.init or field.default is attrs.NOTHING):
+    if not attrs.has(kind):
+        return
+    for field in attrs.fields(kind):
+        is_made_by_instance = not field.init and field.default is not attrs.NOTHING
+        if field.name.startswith("_") and not is_made_by_instance:
             raise TypeError(f"{kind.__name__}.{field.name} is private, and would not be sent")
 
 
 def _describe(error: Exception) -> str:
     """Name the fields that do not fit, without their values, which may be private."""
     list_errors: Any = getattr(error, "errors", None)
-    if not callable(list_errors):
+    if not callable(list_errors):  # only pydantic's ValidationError lists its problems
         text = re.sub(r"(, )?input_value=.*(?=, input_type=)", "", str(error))
         return in_one_line(" ".join(text.split())[:_PROBLEM_CHARACTERS])
     found: Any = list_errors()
-    problems = [
-        ": ".join(filter(None, [".".join(map(str, each["loc"])), each["msg"]]))
-        for each in found[:PROBLEMS_NAMED]
-    ]
-    more = [f"and {len(found) - len(problems)} more"] if len(found) > len(problems) else []
-    return in_one_line("; ".join(each[:_PROBLEM_CHARACTERS] for each in problems + more))
+    texts: list[str] = []
+    for problem in found[:PROBLEMS_NAMED]:
+        path = ".".join(map(str, problem["loc"]))  # empty for the value as a whole
+        text = ": ".join(part for part in (path, problem["msg"]) if part)
+        texts.append(text[:_PROBLEM_CHARACTERS])
+    if len(found) > PROBLEMS_NAMED:
+        texts.append(f"and {len(found) - PROBLEMS_NAMED} more")
+    return in_one_line("; ".join(texts))

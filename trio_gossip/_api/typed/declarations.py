@@ -6,7 +6,8 @@ import copy
 import re
 import string
 from enum import Enum
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, overload
+from types import NoneType
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, TypeVar, overload
 from uuid import UUID
 
 from trio_gossip._api.typed.conversion import Codec
@@ -55,7 +56,8 @@ class BaseCall(Generic[Request, Response_co]):
         self.name = name
         self._request = Codec(request, f"the request of the call {name!r}")
         self._response = Codec(response, f"the response of the call {name!r}")
-        self._takes_nothing = any(request is each for each in (None, type(None)))
+        request_type: Any = request
+        self._takes_nothing = request_type is None or request_type is NoneType
         self._errors: dict[str, ErrorCodec] = {}
         listed: Any = errors
         if isinstance(listed, type):
@@ -74,7 +76,7 @@ class BaseCall(Generic[Request, Response_co]):
     # -- the caller's side --------------------------------------------------------------
 
     def _dump_request(self, request: object) -> bytes:
-        is_omitted = self._takes_nothing and request == b""
+        is_omitted = self._takes_nothing and request == b""  # the default payload of `ask`
         return self._request.dump(None if is_omitted else request)
 
     def _load_response(self, payload: bytes) -> Response_co:
@@ -128,22 +130,31 @@ class StreamCall(BaseCall[Request, Response_co]):
     """
 
 
+class _NamePart(NamedTuple):
+    """Literal text in a declared name, and the variable that follows it, if any."""
+
+    text: str
+    variable: str | None
+
+
 class _Template:
     """A name that may have variable parts in braces, and the type of what it names."""
 
     def __init__(self, what: str, name: str, kind: object) -> None:
         _check_name(what, name)
         try:
-            self._parts = [(text, field) for text, field, _, _ in string.Formatter().parse(name)]
+            parsed = string.Formatter().parse(name)
+            self._parts = [_NamePart(text, variable) for text, variable, _, _ in parsed]
         except ValueError as error:
             raise ValueError(f"the name of the {what} {name!r} is malformed: {error}") from None
-        self._variables = {field for _, field in self._parts if field is not None}
-        if not all(each.isidentifier() for each in self._variables):
+        self._variables = {part.variable for part in self._parts if part.variable is not None}
+        if not all(variable.isidentifier() for variable in self._variables):
             raise ValueError(f"name each variable part of {name!r}, as in 'moves/{{room}}'")
-        shape = "".join(text + ("\0" if field else "") for text, field in self._parts)
-        if any(each.count("\0") > 1 for each in shape.split("/")):
+        # With two variables between slashes, different values could give the same name.
+        shape = "".join(part.text + ("\0" if part.variable else "") for part in self._parts)
+        if any(segment.count("\0") > 1 for segment in shape.split("/")):
             raise ValueError(f"the variable parts of {name!r} must be separated by '/'")
-        self.name = name if self._variables else name.format()
+        self.name = name if self._variables else name.format()  # which turns "{{" into "{"
         self._what = what
         self._codec = Codec(kind, f"the value for the {what} {name!r}")
 
@@ -163,7 +174,7 @@ class _Template:
             expected = ", ".join(sorted(self._variables)) or "none"
             raise TypeError(f"the variable parts of {self.name!r} are: {expected}")
         values: dict[str, object] = {
-            name: each.value if isinstance(each, Enum) else each for name, each in parts.items()
+            name: part.value if isinstance(part, Enum) else part for name, part in parts.items()
         }
         for name, value in values.items():
             if not isinstance(value, str | int | UUID):
@@ -172,13 +183,14 @@ class _Template:
                 raise ValueError(f"{name} must not contain '/', which ends a part of {self.name!r}")
         filled = copy.copy(self)
         filled.name = self.name.format_map(values) if parts else self.name
-        filled._parts, filled._variables = [(filled.name, None)], set[str]()
+        filled._parts = [_NamePart(filled.name, None)]
+        filled._variables = set[str]()
         return filled
 
     def _full_name(self) -> str:
         """Return the name, or raise TypeError if it still has a variable part."""
         if self._variables:
-            arguments = ", ".join(f"{each}=..." for each in sorted(self._variables))
+            arguments = ", ".join(f"{variable}=..." for variable in sorted(self._variables))
             raise TypeError(f"the {self._what} {self.name!r} is incomplete: use .of({arguments})")
         return self.name
 
@@ -237,9 +249,12 @@ class SharedValue(_Template, Generic[Value, Read_co]):
 
     @property
     def _prefix(self) -> str:
-        return self._parts[0][0] if self._variables else self.name
+        """The text with which every matching key starts."""
+        return self._parts[0].text if self._variables else self.name
 
     def _matches(self, key: str) -> bool:
         """Return whether a key is this one, with any values for its variable parts."""
-        parts = (re.escape(text) + ("[^/]*" if field else "") for text, field in self._parts)
-        return re.fullmatch("".join(parts), key) is not None
+        patterns = (
+            re.escape(text) + ("[^/]*" if variable else "") for text, variable in self._parts
+        )
+        return re.fullmatch("".join(patterns), key) is not None

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from trio_gossip._api.typed.shapes import fields_of, is_excluded, is_table
+from trio_gossip._api.typed.shapes import fields_of, is_table, sent_fields_of
 
 
 def _is_lazy(value: object) -> bool:
@@ -19,20 +19,30 @@ def complete(value: Any, *, validate: bool) -> Any:
     """
     kind: Any = value.__class__
     if kind is dict:
-        value.update({key: list[Any](each) for key, each in value.items() if _is_lazy(each)})
-        return {key: complete(each, validate=validate) for key, each in value.items()}
+        value.update({key: list[Any](item) for key, item in value.items() if _is_lazy(item)})
+        return {key: complete(item, validate=validate) for key, item in value.items()}
     if kind in (list, tuple) or _is_lazy(value):
-        items = [complete(each, validate=validate) for each in value]
+        items = [complete(item, validate=validate) for item in value]
         return tuple(items) if kind is tuple else items
+    if is_table(kind):
+        return _complete_row(value, validate=validate)
+
+    for name in sent_fields_of(kind):
+        old = getattr(value, name, None)
+        new = complete(old, validate=validate)
+        # A sender's record belongs to the program, so an equal copy does not replace its field.
+        if new is not old and (validate or new != old):
+            object.__setattr__(value, name, new)  # the record may be frozen
+    return value
+
+
+def _complete_row(row: Any, *, validate: bool) -> Any:
+    """Return a table's row with its columns loaded, or with ``validate`` a validated copy."""
+    kind = row.__class__
     fields = fields_of(kind)
-    if not is_table(kind):
-        for name in (name for name, each in fields.items() if not is_excluded(each)):
-            old = getattr(value, name, None)
-            if (new := complete(old, validate=validate)) is not old and (validate or new != old):
-                object.__setattr__(value, name, new)
-        return value
-    row = {name: getattr(value, name, None) for name in fields}
+    columns = {name: getattr(row, name, None) for name in fields}  # this loads an expired row
     if not validate:
-        return value
-    given = value.model_fields_set & row.keys()
-    return kind.model_validate({fields[name].validation_alias or name: row[name] for name in given})
+        return row
+    given = row.model_fields_set & columns.keys()  # the other fields stay unset
+    arguments = {fields[name].validation_alias or name: columns[name] for name in given}
+    return kind.model_validate(arguments)

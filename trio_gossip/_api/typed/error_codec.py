@@ -1,4 +1,9 @@
-"""The JSON form of a call's declared errors."""
+"""The JSON form of a call's declared errors.
+
+An error is an object with its ``args`` and its ``fields``. An optional list ``untyped`` names the
+fields that have a declared type, but whose values were not of it. A plain class is never called to
+rebuild an error, because the parameters of its ``__init__`` need not match its ``args``.
+"""
 
 from __future__ import annotations
 
@@ -8,11 +13,13 @@ from types import MemberDescriptorType, SimpleNamespace
 from typing import Any, Final, get_type_hints
 
 from trio_gossip._api.typed.conversion import Codec
-from trio_gossip._api.typed.round_trip import is_equal, is_record
+from trio_gossip._api.typed.hints import is_record
+from trio_gossip._api.typed.round_trip import is_equal
 from trio_gossip._util.json_values import dump_json, load_json
 from trio_gossip._util.signatures import annotations_of, signature_of
 
 _OS_FIELDS: Final = ("errno", "strerror", "filename", "filename2")
+"""The attributes of an OSError, which like slots are not in its ``__dict__``."""
 
 
 def _annotations(annotated: Any) -> dict[str, Any]:
@@ -36,58 +43,80 @@ class ErrorCodec:
         self._slots = [
             name
             for base in kind.__mro__
-            for name, each in vars(base).items()
-            if "__slots__" in vars(base) and isinstance(each, MemberDescriptorType)
+            if "__slots__" in vars(base)
+            for name, attribute in vars(base).items()
+            if isinstance(attribute, MemberDescriptorType)
         ]
         kind.__new__(kind)  # raises TypeError if the class cannot be made without its arguments
         if self._record is None:
-            for base in reversed(kind.__mro__):
-                self._inspect(base)
+            for base in reversed(kind.__mro__):  # a subclass overrides its bases
+                self._collect_defaults(base)
+                self._collect_types(base)
 
-    def _inspect(self, kind: Any) -> None:
-        """Find the types and defaults of a plain class's attributes in its annotations."""
-        for name, each in signature_of(kind.__init__).parameters.items():
-            is_free = name in self._slots or not hasattr(self.kind, name)
-            if each.default is not each.empty and (is_free or kind is self.kind):
-                self._defaults[name] = each.default
-        scope = getattr(sys.modules.get(kind.__module__), "__dict__", {})
-        for annotated in (kind.__init__, kind):
+    def _collect_defaults(self, base: Any) -> None:
+        """Keep the defaults of a class's ``__init__``, for attributes that a peer does not send."""
+        for name, parameter in signature_of(base.__init__).parameters.items():
+            if parameter.default is parameter.empty:
+                continue
+            # The default of a base must not hide a value that the error's class defines.
+            is_class_attribute = name not in self._slots and hasattr(self.kind, name)
+            if base is self.kind or not is_class_attribute:
+                self._defaults[name] = parameter.default
+
+    def _collect_types(self, base: Any) -> None:
+        """Make a codec for each annotation of a class and of its ``__init__``."""
+        scope = getattr(sys.modules.get(base.__module__), "__dict__", {})
+        local_scope: dict[str, Any] = dict(vars(base)) | scope
+        for annotated in (base.__init__, base):
             for name, text in _annotations(annotated).items():
-                default = self._defaults.get(name, getattr(kind, name, ...))
+                default = self._defaults.get(name, getattr(base, name, ...))
                 is_optional = default is None or name in self._os_fields
-                # An attribute without a type arrives as JSON, and the others keep theirs.
+                # Each annotation is resolved alone. If that fails, its attribute arrives as plain
+                # JSON, and the other attributes keep their types.
                 with suppress(NameError, TypeError):
-                    one: Any = SimpleNamespace(__annotations__={name: text})
-                    hint = get_type_hints(one, scope, dict(vars(kind)) | scope)[name]
+                    alone: Any = SimpleNamespace(__annotations__={name: text})
+                    hint = get_type_hints(alone, scope, local_scope)[name]
                     what = f"{name} in {self._what}"
                     self._attributes[name] = Codec(hint | None if is_optional else hint, what)
 
     def dump(self, error: Exception) -> bytes:
-        """Encode an error. Raise TypeError if it is or holds a record that cannot be sent."""
-        parts: dict[str, Any] = {"args": [self._dump_arg(each) for each in error.args]}
+        """Encode an error. Raise TypeError if it is or holds a record that cannot be sent.
+
+        An error that would arrive broken is encoded as an empty object, which :meth:`load` refuses.
+        """
+        parts: dict[str, Any] = {"args": [self._dump_untyped(argument) for argument in error.args]}
         if self._record is not None:
             parts["fields"] = load_json(self._record.dump(error))
         else:
-            slots = {name: getattr(error, name) for name in self._slots if hasattr(error, name)}
-            system = {name: getattr(error, name) for name in self._os_fields}
-            fields = parts["fields"] = {}
-            for name, value in (vars(error) | slots | system).items():
-                if not self._travels(name):
-                    continue
-                if (data := self._dump_typed(name, value)) is not None:
-                    fields[name] = load_json(data)
-                    continue
-                fields[name] = self._dump_arg(value)
-                if self._find_codec(name) is not None:
-                    parts.setdefault("untyped", []).append(name)
+            parts["fields"], untyped = self._dump_attributes(error)
+            if untyped:
+                parts["untyped"] = untyped
         data = dump_json(parts)
         return data if self._can_rebuild(error, data) else b"{}"
 
+    def _dump_attributes(self, error: Exception) -> tuple[dict[str, object], list[str]]:
+        """Return the ``fields`` and the list ``untyped`` for an error of a plain class."""
+        slots = {name: getattr(error, name) for name in self._slots if hasattr(error, name)}
+        os_fields = {name: getattr(error, name) for name in self._os_fields}
+        fields: dict[str, object] = {}
+        untyped: list[str] = []
+        for name, value in (vars(error) | slots | os_fields).items():
+            if not self._is_data(name):
+                continue
+            if (data := self._dump_typed(name, value)) is not None:
+                fields[name] = load_json(data)
+                continue
+            fields[name] = self._dump_untyped(value)
+            if self._find_codec(name) is not None:  # the receiver would apply that type
+                untyped.append(name)
+        return fields, untyped
+
     def _can_rebuild(self, error: Exception, data: bytes) -> bool:
-        """Return whether an error keeps its message, if some attribute travels only as text."""
-        with suppress(Exception):
+        """Return whether the receiver can make a working error from ``data``."""
+        with suppress(Exception):  # it can if JSON represents every attribute
             self._any.dump_unchecked(vars(error))
             return True
+        # Some attribute travels only as text. The error must still produce the same message.
         with suppress(Exception):
             rebuilt = self.load(data)
             BaseException.__init__(rebuilt, *error.args)
@@ -95,6 +124,7 @@ class ErrorCodec:
         return False
 
     def _find_codec(self, name: str) -> Codec | None:
+        """Return an attribute's codec. ``self._code = code`` has the type of the parameter."""
         return self._attributes.get(name) or self._attributes.get(name.removeprefix("_"))
 
     def _dump_typed(self, name: str, value: object) -> bytes | None:
@@ -108,17 +138,19 @@ class ErrorCodec:
                 raise
             return None
         read = codec.load(data)
+        # Any sequence is read as a list or tuple, which is fine because its items keep their type.
         is_sequence = type(read) in (list, tuple) and not isinstance(value, str)
         is_kept = is_sequence or isinstance(value, type(read)) or is_equal(value, read)
         return data if is_kept else None
 
-    def _dump_arg(self, value: object) -> object:
+    def _dump_untyped(self, value: object) -> object:
+        """Return a value as plain JSON, or as text if JSON cannot represent it."""
         try:
             return load_json(self._any.dump_unchecked(value))
         except Exception:
             return str(value)
 
-    def _travels(self, name: str) -> bool:
+    def _is_data(self, name: str) -> bool:
         """Return whether an attribute is data. A peer must not replace a method."""
         return not (name.startswith("__") or callable(getattr(self.kind, name, None)))
 
@@ -133,21 +165,31 @@ class ErrorCodec:
         if self._record is not None:
             error = self._record.load(dump_json(parts["fields"]))
         else:
-            error = self.kind.__new__(self.kind)
-            values = dict(self._defaults)
-            listed = parts.get("untyped")
-            untyped: Any = listed if isinstance(listed, list) else []  # pyright: ignore[reportUnknownVariableType]
-            for name in filter(self._travels, parts["fields"]):
-                codec = (name not in untyped and self._find_codec(name)) or self._any
-                values[name] = codec.load(dump_json(parts["fields"][name]))
-            for name, value in values.items():
-                if name not in self._slots and name not in self._os_fields:
-                    vars(error)[name] = value
-                elif value is not None or name in self._slots:  # OSError would print a None
-                    object.__setattr__(error, name, value)
+            error = self._load_plain(parts)
         BaseException.__init__(error, *parts["args"])
         try:
-            str(error)
+            str(error)  # it may need an attribute that has not arrived
         except Exception:
             raise ValueError(f"{self._what} cannot be rebuilt") from None
+        return error
+
+    def _load_plain(self, parts: dict[str, Any]) -> Exception:
+        """Make an instance of a plain class, and set its attributes."""
+        error = self.kind.__new__(self.kind)
+        listed = parts.get("untyped")
+        untyped: Any = listed if isinstance(listed, list) else []  # pyright: ignore[reportUnknownVariableType]
+        values = dict(self._defaults)
+        for name, field in parts["fields"].items():
+            if self._is_data(name):
+                codec = None if name in untyped else self._find_codec(name)
+                values[name] = (codec or self._any).load(dump_json(field))
+
+        for name, value in values.items():
+            if name in self._slots:
+                object.__setattr__(error, name, value)
+            elif name in self._os_fields:
+                if value is not None:  # OSError would print a None
+                    object.__setattr__(error, name, value)
+            else:
+                vars(error)[name] = value
         return error

@@ -45,7 +45,7 @@ class Decoding(ABC, Generic[Item_co]):
         return item
 
     def __iter__(self) -> Self:
-        iter(self._inner)  # it notes when a loop begins
+        iter(self._inner)  # a blocking iterator notes when a loop begins, for the program's end
         return self
 
     def __next__(self) -> Item_co:
@@ -78,10 +78,11 @@ class TypedReplies(Decoding[tuple[str, Value]]):
         } | self._invalid
 
     def _decode(self, item: tuple[str, bytes]) -> tuple[str, Value] | None:
+        member, payload = item
         try:
-            return item[0], self._call._load_response(item[1])
+            return member, self._call._load_response(payload)
         except AnswerError as error:
-            self._invalid[item[0]] = error
+            self._invalid[member] = error
             return None
 
 
@@ -103,9 +104,9 @@ class TypedMessage(Generic[Value_co]):
 
 def names_of(topics: Sequence[object]) -> list[str]:
     """Return the names of declared topics, or an empty list if none is declared."""
-    if not any(isinstance(each, Topic) for each in topics):
+    if not any(isinstance(topic, Topic) for topic in topics):
         return []
-    return [_declared(each)._full_name() for each in topics]
+    return [_declared(topic)._full_name() for topic in topics]
 
 
 def _declared(topic: Any) -> Topic[Any]:
@@ -127,8 +128,9 @@ class TypedMessages(_Closing[Item_co], Generic[Value, Item_co]):
         self, messages: Any, topics: Sequence[Any], report: Callable[[Gap], object]
     ) -> None:
         super().__init__(messages)
-        self._topics: dict[str, Topic[Any]] = {each.name: each for each in topics}
+        self._topics: dict[str, Topic[Any]] = {topic.name: topic for topic in topics}
         self._discarded: set[str] = set()
+        """The discarded topics that are still in ``_topics``, to decode their unread messages."""
         self._report = report
 
     def add(self, topic: Topic[Value]) -> None:
@@ -141,7 +143,7 @@ class TypedMessages(_Closing[Item_co], Generic[Value, Item_co]):
     def discard(self, topic: Topic[Value]) -> None:
         """Stop receiving a topic; see :meth:`Messages.discard`."""
         name = _declared(topic)._full_name()
-        if not self._inner._queue.items:  # so no unread message needs an earlier one's type
+        if not self._inner._queue.items:  # no unread message needs the topics discarded earlier
             while self._discarded:
                 self._topics.pop(self._discarded.pop(), None)
         self._inner.discard(name)
@@ -150,12 +152,13 @@ class TypedMessages(_Closing[Item_co], Generic[Value, Item_co]):
     def _decode(self, item: TopicMessage | Gap) -> Any:
         if isinstance(item, Gap):
             return item
-        if (topic := self._topics.get(item.topic)) is None:
+        if (topic := self._topics.get(item.topic)) is None:  # it has been discarded
             return None
         try:
             value = topic._codec.load(item.payload, f"a message on the topic {item.topic!r}")
         except ValueError as error:
-            self._report(gap := Gap(item.sender, "invalid", str(error)))
+            gap = Gap(item.sender, "invalid", str(error))
+            self._report(gap)
             return gap if self._inner._queue.yields_gaps else None
         return TypedMessage(item.topic, item.sender, value)
 

@@ -7,27 +7,12 @@ and its declared base, follow from the declared type and are accepted.
 
 from __future__ import annotations
 
-import dataclasses
-import inspect
 import math
 from collections import Counter, deque
-from contextlib import suppress
-from functools import lru_cache
-from types import NoneType, UnionType
-from typing import (
-    Annotated,
-    Any,
-    Final,
-    Literal,
-    NamedTuple,
-    TypeVar,
-    Union,
-    get_args,
-    get_origin,
-    get_type_hints,
-)
+from types import NoneType
+from typing import Any, Final
 
-import attrs
+from trio_gossip._api.typed.hints import RecordField, is_record, record_fields
 
 HIDDEN_SECRET: Final = b'"**********"'
 
@@ -35,89 +20,6 @@ _DRIFT: Final = "it changes each time that it is read; a validator or hook must 
 _PLAIN: Final = (str, int, float, bool, NoneType)
 _SEQUENCES: Final = (list, tuple, deque)
 _SETS: Final = (set, frozenset)
-
-
-def is_record(kind: Any) -> bool:
-    """Return whether a type is a dataclass, an attrs class or a pydantic model."""
-    tests = dataclasses.is_dataclass, attrs.has, is_model
-    return inspect.isclass(kind) and any(test(kind) for test in tests)
-
-
-def is_model(kind: object) -> bool:
-    """Return whether pydantic has made a class."""
-    return hasattr(kind, "__pydantic_validator__")
-
-
-def _hints(kind: Any) -> dict[str, Any]:
-    if hasattr(kind, "model_fields"):
-        return {name: field.annotation for name, field in kind.model_fields.items()}
-    with suppress(NameError, TypeError):
-        return get_type_hints(kind, include_extras=True)
-    return {}
-
-
-def _nested(kind: Any) -> list[Any]:
-    """Return a type and all the types in it, except those of a record's fields."""
-    found = [kind]
-    for each in found:
-        origin = get_origin(each)
-        inner = list(get_args(each))
-        if origin is Literal:
-            inner = [value.__class__ for value in inner]
-        elif origin is Annotated:
-            inner = inner[:1]
-        elif origin is not None:
-            inner.append(origin)
-        elif hasattr(each, "__total__") or hasattr(each, "_fields"):  # TypedDict, NamedTuple
-            inner = list(_hints(each).values())
-        else:  # a type alias or a NewType
-            inner = [getattr(each, "__value__", None), getattr(each, "__supertype__", None)]
-        found += [part for part in inner if part not in found]
-    return found
-
-
-def union_classes(kind: Any) -> frozenset[type]:
-    """Return the classes in the unions of a type, in which None does not count as a choice."""
-    unions = (each for each in _nested(kind) if get_origin(each) in (Union, UnionType))
-    choices = (each for each in unions if sum(arg is not NoneType for arg in get_args(each)) > 1)
-    found = {part for each in choices for part in _nested(each) if isinstance(part, type)}
-    # A validator may turn text into a list on purpose, but hardly one record into another.
-    notes = ((each, get_args(each)[1:]) for each in _nested(kind) if get_origin(each) is Annotated)
-    validated = [each for each, more in notes if any(hasattr(note, "func") for note in more)]
-    converted = [part for each in validated for part in _nested(each) if not is_record(part)]
-    return frozenset(each for each in found if each not in converted)
-
-
-class _Field(NamedTuple):
-    """A field of a record, with the classes of its unions.
-
-    It is ``skipped`` if pydantic may read it under another name than it writes, or not at all.
-    """
-
-    name: str
-    choices: frozenset[type]
-    is_generic: bool
-    is_skipped: bool
-
-
-@lru_cache(maxsize=1024)
-def _fields(kind: Any) -> list[_Field]:
-    hints = _hints(kind) if is_record(kind) else {}
-    skipped: set[str] = set()
-    if dataclasses.is_dataclass(kind):
-        skipped = {each.name for each in dataclasses.fields(kind) if not each.init}
-    elif hints and hasattr(kind, "model_fields"):
-        aliases = {name: each.validation_alias for name, each in kind.model_fields.items()}
-        has_init = getattr(kind, "__pydantic_custom_init__", False)
-        skipped = {
-            name
-            for name, alias in aliases.items()
-            if alias not in (None, name) and (has_init or alias in [*aliases])
-        }
-    return [
-        _Field(name, union_classes(hint), TypeVar in map(type, _nested(hint)), name in skipped)
-        for name, hint in hints.items()
-    ]
 
 
 def is_equal(one: object, other: object) -> bool | None:
@@ -134,49 +36,100 @@ def find_change(sent: Any, read: Any, choices: frozenset[type], data: bytes, *, 
     Args:
         sent: The value.
         read: What its JSON decodes to.
-        choices: The :func:`union_classes` of its declared type.
+        choices: The ``union_classes`` of its declared type.
         data: The whole payload.
         exact: Whether ``sent`` has been validated, so that reading must not normalize it further.
     """
     if sent is read:
         return ""
-    was = sent.__class__
-    now = read.__class__
-    if change := _find_loss(sent, read, choices, data):
-        return change
-    for name, own, is_generic, is_skipped in _fields(now):
-        one = _get_field(sent, name)
-        other = _get_field(read, name)
-        change = find_change(one, other, own | choices if is_generic else own, data, exact=exact)
-        if not change and is_skipped and find_change(one, other, own, data, exact=True):
-            change = "it would not be read back, because of its alias or of init=False"
-        if change and (name == "root" or f'"{name}":'.encode() in data):  # or else it is excluded
-            return f"{name}: {change}"
-    if (pairs := _pairs(sent, read)) is not None:
-        changes = (find_change(*pair, choices, data, exact=exact) for pair in pairs)
-        change = next(filter(None, changes), "")
-        return change or (_DRIFT if exact and len(sent) != len(read) else "")
-    is_value = not _fields(now) and was.__eq__ is not object.__eq__ and is_equal(sent, sent)
-    is_comparable = (is_value or sent is None) and (now is not str or was in _PLAIN)  # or it is Any
-    return _DRIFT if exact and is_comparable and is_equal(sent, read) is False else ""
+    if loss := _find_loss(sent, read, choices, data):
+        return loss
+
+    fields = record_fields(read.__class__)
+    for field in fields:
+        if change := _find_change_in_field(sent, read, field, choices, data, exact=exact):
+            return f"{field.name}: {change}"
+
+    if (pairs := _pair_items(sent, read)) is not None:
+        for sent_item, read_item in pairs:
+            if change := find_change(sent_item, read_item, choices, data, exact=exact):
+                return change
+        # A validator may add or drop items at the first reading, but not at each further one.
+        return _DRIFT if exact and len(sent) != len(read) else ""
+
+    if exact and _is_comparable(sent, read) and is_equal(sent, read) is False:
+        return _DRIFT
+    return ""
+
+
+def _find_change_in_field(
+    sent: Any, read: Any, field: RecordField, choices: frozenset[type], data: bytes, *, exact: bool
+) -> str:
+    """Describe the change of one field of a record. ``choices`` are those of the record's type."""
+    sent_part = _get_field(sent, field.name)
+    read_part = _get_field(read, field.name)
+    # A type variable may stand for a union that only the enclosing type names.
+    field_choices = field.choices | choices if field.is_generic else field.choices
+    change = find_change(sent_part, read_part, field_choices, data, exact=exact)
+
+    # In a field that is not read, any difference is a lost value, and not a validator's work.
+    may_be_lost = field.is_skipped and not change
+    if may_be_lost and find_change(sent_part, read_part, field.choices, data, exact=True):
+        change = "it would not be read back, because of its alias or of init=False"
+    if not change:
+        return ""
+
+    # A field that the JSON lacks is excluded on purpose. A RootModel's field has no name there.
+    is_sent = field.name == "root" or f'"{field.name}":'.encode() in data
+    return change if is_sent else ""
+
+
+def _is_comparable(sent: Any, read: Any) -> bool:
+    """Return whether ``==`` can tell that a value other than a container has changed."""
+    if sent is None:
+        return True
+    if record_fields(read.__class__):  # it has been compared field by field
+        return False
+    if sent.__class__.__eq__ is object.__eq__:  # it equals no copy of itself
+        return False
+    if not is_equal(sent, sent):  # such as NaN, or an array
+        return False
+    # A date, for example, arrives as text if it is declared as Any.
+    is_untyped = read.__class__ is str and sent.__class__ not in _PLAIN
+    return not is_untyped
 
 
 def _find_loss(sent: Any, read: Any, choices: frozenset[type], data: bytes) -> str:
     """Describe what JSON cannot say about a value, without looking at its parts."""
-    was = sent.__class__
-    now = read.__class__
+    sent_class = sent.__class__
+    read_class = read.__class__
     if read is None and isinstance(sent, float) and not math.isfinite(sent):
         return f"{sent} would arrive as None"
-    if hasattr(was, "get_secret_value") and HIDDEN_SECRET in data and not is_equal(sent, read):
+    # A serializer may reveal the secret, and then it arrives intact.
+    is_secret = hasattr(sent_class, "get_secret_value")
+    if is_secret and HIDDEN_SECRET in data and not is_equal(sent, read):
         return "a secret would arrive as asterisks"
-    is_parsed = was is str and now in _PLAIN  # only a validator turns text into a number
-    if was is now or is_parsed or (was in _SEQUENCES and now in _SEQUENCES):
+    if sent_class is read_class or not _is_other_member(sent, read, choices):
         return ""
-    meant = next((each for each in was.__mro__ if each in choices), now)
-    if meant is now or now not in choices or (now in _PLAIN and is_equal(sent, read)):
-        return ""
-    advice = "; give these classes a Literal discriminator field" if is_record(now) else ""
-    return f"{was.__name__} would arrive as {now.__name__}, which is in the same union{advice}"
+    change = f"{sent_class.__name__} would arrive as {read_class.__name__}"
+    advice = "; give these classes a Literal discriminator field" if is_record(read_class) else ""
+    return f"{change}, which is in the same union{advice}"
+
+
+def _is_other_member(sent: Any, read: Any, choices: frozenset[type]) -> bool:
+    """Return whether a value that has changed its class was mistaken for another of its union."""
+    sent_class = sent.__class__
+    read_class = read.__class__
+    if sent_class is str and read_class in _PLAIN:  # only a validator turns text into a number
+        return False
+    if sent_class in _SEQUENCES and read_class in _SEQUENCES:  # the items are compared instead
+        return False
+    # An instance of a subclass is meant to arrive as its nearest base in the union.
+    meant = next((base for base in sent_class.__mro__ if base in choices), None)
+    if meant is None or meant is read_class or read_class not in choices:
+        return False
+    is_same_plain_value = read_class in _PLAIN and is_equal(sent, read)  # such as 1 and 1.0
+    return not is_same_plain_value
 
 
 def _get_field(record: object, name: str) -> Any:
@@ -185,21 +138,36 @@ def _get_field(record: object, name: str) -> Any:
     return stored[name] if name in stored else getattr(record, name, None)
 
 
-def _pairs(sent: Any, read: Any) -> list[tuple[Any, Any]] | None:
+def _pair_items(sent: Any, read: Any) -> list[tuple[Any, Any]] | None:
     """Pair the items of a container with what they have become. Return None for other values."""
-    was = sent.__class__
-    now = read.__class__
-    if issubclass(was, _SEQUENCES) and issubclass(now, _SEQUENCES):
-        is_plain = all(each.__class__ in _PLAIN for each in (*sent, *read))
-        if len(sent) != len(read) or (is_plain and Counter(sent) == Counter(read)):
-            return []  # a validator may filter or reorder them
-        return list(zip(sent, read, strict=True))
-    pairs: list[tuple[Any, Any]] = []
-    if issubclass(was, dict) and issubclass(now, dict):
-        pairs = [(value, read[key]) for key, value in sent.items() if key in read]
-    elif not (issubclass(was, _SETS) and issubclass(now, _SETS)):
-        return None
-    # Keys and a set's items have no position. One has changed if its class is not among the new.
-    new = {each.__class__: each for each in read if each not in sent}
-    gone = (each for each in sent if each not in read and each.__class__ not in new)
-    return pairs + [(each, other) for each in gone for other in new.values()]
+    sent_class = sent.__class__
+    read_class = read.__class__
+    if issubclass(sent_class, _SEQUENCES) and issubclass(read_class, _SEQUENCES):
+        return _pair_by_position(sent, read)
+    if issubclass(sent_class, dict) and issubclass(read_class, dict):
+        values = [(value, read[key]) for key, value in sent.items() if key in read]
+        return values + _pair_keys(sent, read)
+    if issubclass(sent_class, _SETS) and issubclass(read_class, _SETS):
+        return _pair_keys(sent, read)
+    return None
+
+
+def _pair_by_position(sent: Any, read: Any) -> list[tuple[Any, Any]]:
+    """Pair the items of two sequences, unless a validator has filtered or reordered them."""
+    if len(sent) != len(read):
+        return []
+    is_plain = all(item.__class__ in _PLAIN for item in (*sent, *read))  # so they have a hash
+    if is_plain and Counter(sent) == Counter(read):
+        return []
+    return list(zip(sent, read, strict=True))
+
+
+def _pair_keys(sent: Any, read: Any) -> list[tuple[Any, Any]]:
+    """Pair the keys of a dict, or the items of a set, that may have become another class.
+
+    They have no position. So a key that is gone, and whose class no new key has, is paired with one
+    new key of each class.
+    """
+    new_by_class = {key.__class__: key for key in read if key not in sent}
+    gone = (key for key in sent if key not in read and key.__class__ not in new_by_class)
+    return [(old, new) for old in gone for new in new_by_class.values()]

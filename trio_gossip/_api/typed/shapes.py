@@ -12,20 +12,27 @@ from typing import Any, Final
 from trio_gossip._api.typed.round_trip import is_equal
 
 _VALIDATORS: Final = ("function-before", "function-after", "function-wrap")
-_CONTENT: Final = attrgetter("__class__", "__dict__", "__pydantic_extra__")
+_CONTAINERS: Final = ("list", "tuple", "dict")
+_MAY_BE_RECORDS: Final = ("model", "dataclass", "definition-ref", "any")
+_MODEL_CONTENT: Final = attrgetter("__class__", "__dict__", "__pydantic_extra__")
 
 
 @lru_cache(maxsize=1024)
 def fields_of(kind: Any) -> dict[str, Any]:
     """Return the fields of a model or dataclass by name, and none for another class."""
     if dataclasses.is_dataclass(kind):
-        return {each.name: each for each in dataclasses.fields(kind)}
+        return {field.name: field for field in dataclasses.fields(kind)}
     return getattr(kind, "model_fields", {})
 
 
-def is_excluded(field: Any) -> bool:
-    """Return whether a field is not sent. It may refer back to its parent."""
-    return field is None or bool(getattr(field, "exclude", False))
+@lru_cache(maxsize=1024)
+def sent_fields_of(kind: Any) -> dict[str, Any]:
+    """Return the fields that a class does not exclude from its JSON.
+
+    A walk through a value must follow only these, since an excluded field may refer to its parent.
+    """
+    fields = fields_of(kind)
+    return {name: field for name, field in fields.items() if not getattr(field, "exclude", False)}
 
 
 def is_table(kind: object) -> bool:
@@ -34,22 +41,29 @@ def is_table(kind: object) -> bool:
 
 
 def schema_types(schema: object) -> list[str]:
-    """Return the types in a pydantic core schema, with ``table`` for a table's class.
+    """Return the type of each node in a pydantic core schema, such as ``model`` or ``default``.
 
-    ``movable`` stands for a container that passes through a validator function.
+    Two more names are ours. ``table`` stands for the class of a SQLModel table, and ``movable`` for
+    a container that passes through a validator function, which may reorder or drop its items.
     """
     found: list[str] = []
+    # Each part comes with whether a validator function encloses it. The loop extends this list.
     pending: list[tuple[Any, bool]] = [(schema, False)]
     for part, is_validated in pending:
-        if part.__class__ is dict:
-            found += ["table"] if is_table(part.get("cls")) else []
-            if isinstance(name := part.get("type"), str):
+        if part.__class__ in (list, tuple):
+            pending += [(child, is_validated) for child in part]
+        elif part.__class__ is dict:
+            if is_table(part.get("cls")):
+                found.append("table")
+            name = part.get("type")
+            if isinstance(name, str):  # in a dict of fields, "type" may be a field's name
                 found.append(name)
-            found += ["movable"] if is_validated and name in ("list", "tuple", "dict") else []
-            inner = [part.get("schema")] if name == "default" else part.values()
-            pending += [(each, is_validated or name in _VALIDATORS) for each in inner]
-        elif part.__class__ in (list, tuple):
-            pending += [(each, is_validated) for each in part]
+            if is_validated and name in _CONTAINERS:
+                found.append("movable")
+            # A default's own value is the program's data, and not a schema.
+            children = [part.get("schema")] if name == "default" else part.values()
+            are_validated = is_validated or name in _VALIDATORS
+            pending += [(child, are_validated) for child in children]
     return found
 
 
@@ -57,9 +71,8 @@ def schema_types(schema: object) -> list[str]:
 def is_flat(kind: Any) -> bool:
     """Return whether a model cannot contain other records."""
     types = schema_types(getattr(kind, "__pydantic_core_schema__", None))
-    return [each for each in types if each in ("model", "dataclass", "definition-ref", "any")] == [
-        "model"
-    ]
+    records = [name for name in types if name in _MAY_BE_RECORDS]
+    return records == ["model"]  # only the model itself
 
 
 def needs_conversion(value: Any, records: tuple[type, ...]) -> bool:
@@ -70,34 +83,42 @@ def needs_conversion(value: Any, records: tuple[type, ...]) -> bool:
     kind = value.__class__
     if issubclass(kind, (dict, list, tuple)):
         items = value.values() if issubclass(kind, dict) else value
-        is_plain = {*records, str, int, float}.issuperset(map(type, items))
-        return not is_plain and any(needs_conversion(each, records) for each in items)
+        if {*records, str, int, float}.issuperset(map(type, items)):  # saves a call for each item
+            return False
+        return any(needs_conversion(item, records) for item in items)
     is_object = hasattr(value, "__dict__") or issubclass(kind, Iterator)
     return is_object and not issubclass(kind, records)
 
 
 def are_rows(value: Any) -> bool:
-    """Return whether a value is a list of models of one class."""
-    is_list = value.__class__ is list and bool(value)
-    return (
-        is_list and hasattr(value[0], "__pydantic_fields_set__") and len(set(map(type, value))) == 1
-    )
+    """Return whether a value is a list of models of one class, with at least one."""
+    if value.__class__ is not list or not value:
+        return False
+    starts_with_model = hasattr(value[0], "__pydantic_fields_set__")
+    return starts_with_model and len(set(map(type, value))) == 1
 
 
 def is_unchanged(sent: Any, read: Any) -> bool:
-    """Compare two values. Rows are compared in bulk, since a model's ``==`` is slow."""
-    with suppress(Exception):  # the value's own == decides
+    """Return whether a value equals what its JSON decodes to.
+
+    A model's ``==`` is slow, so lists of models are compared in bulk, also as the values of a dict
+    or in a model's field. Everything else is left to the value's own ``==``.
+    """
+    with suppress(Exception):  # if a shortcut fails, the value's own == decides
         if sent.__class__ is dict and list(sent) == list(read):
             return is_unchanged(list(sent.values()), list(read.values()))
-        if (
-            are_rows(sent)
-            and len(sent) == len(read)
-            and all(map(eq, map(_CONTENT, sent), map(_CONTENT, read)))
-        ):
-            return True
-        if sent.__class__ is read.__class__ and getattr(sent, "__pydantic_extra__", 0) is None:
-            one = _CONTENT(sent)[1]
-            other = _CONTENT(read)[1]
-            if any(map(are_rows, one.values())):
-                return all(is_unchanged(one[name], each) for name, each in other.items())
+
+        if are_rows(sent) and len(sent) == len(read):
+            sent_rows = map(_MODEL_CONTENT, sent)
+            read_rows = map(_MODEL_CONTENT, read)
+            if all(map(eq, sent_rows, read_rows)):
+                return True
+
+        # A model keeps extra fields outside of its __dict__, and has None there if it allows none.
+        is_closed_model = getattr(sent, "__pydantic_extra__", False) is None
+        if is_closed_model and sent.__class__ is read.__class__:
+            sent_fields = sent.__dict__
+            if any(map(are_rows, sent_fields.values())):
+                read_fields = read.__dict__.items()
+                return all(is_unchanged(sent_fields[name], part) for name, part in read_fields)
     return bool(is_equal(sent, read))

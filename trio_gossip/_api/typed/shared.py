@@ -55,6 +55,7 @@ def without_ttl(cls: ClassT) -> ClassT:
 class TypedShared(Generic[Item, Changes]):
     """The conversion around a subclass's methods for bytes. It runs in the caller's thread."""
 
+    # The subclass's methods for bytes.
     _get: Any
     _set: Any
     _delete: Any
@@ -78,9 +79,9 @@ class TypedShared(Generic[Item, Changes]):
         """
         declared = _declared(key)
         data = self._get(declared._full_name() if declared else key)
-        if declared and (data is not None or default is None):
-            return declared._load(declared.name, data)
-        return default if data is None else data
+        if data is None and default is not None:  # it takes precedence over a declared default
+            return default
+        return declared._load(declared.name, data) if declared else data
 
     @overload
     def get_text(self, key: str) -> str | None: ...
@@ -134,7 +135,7 @@ class TypedShared(Generic[Item, Changes]):
         if (declared := _declared(prefix)) is None:
             return self._items(prefix)
         found = self._items(declared._prefix)
-        return [SharedItem[Any](declared, each) for each in found if declared._matches(each.key)]
+        return [SharedItem[Any](declared, item) for item in found if declared._matches(item.key)]
 
     @overload
     def changes(self, prefix: SharedValue[Any, Read]) -> SharedChanges[Read]: ...

@@ -23,7 +23,9 @@ def encode_request(name: Any, request: Any) -> tuple[BaseCall[Any, Any] | None, 
     if isinstance(name, Call):
         raise TypeError(f"{name!r} has one response: use ask, or declare a StreamCall")
     call = as_declaration(name)
-    return (call, call.name, call._dump_request(request)) if call else (None, name, request)
+    if call is None:
+        return None, name, request
+    return call, call.name, call._dump_request(request)
 
 
 def is_streaming(name: object, function: object) -> bool:
@@ -37,18 +39,17 @@ def as_generator(name: object, function: Any, *, is_async: bool) -> Callable[[Qu
     what = f"the handler of {name!r}"
     if isinstance(name, Call):
         raise TypeError(f"{what} yields, so it needs a StreamCall")
-    fits, kind = (
-        (inspect.isasyncgenfunction, "an async")
-        if is_async
-        else (inspect.isgeneratorfunction, "a plain")
-    )
-    if not any(map(fits, (function, inspect.unwrap(function)))):
+    is_generator = inspect.isasyncgenfunction if is_async else inspect.isgeneratorfunction
+    inner = inspect.unwrap(function)  # a decorator's wrapper may only return the generator
+    if not (is_generator(function) or is_generator(inner)):
+        kind = "an async" if is_async else "a plain"
         raise TypeError(f"{what} must be {kind} generator function")
     check_arguments(what, function)
     if (call := as_declaration(name)) is None:
         plain: Callable[[Question], Any] = function
         return plain
 
+    # These are no for loops, so that only the handler's own errors can count as declared.
     def in_thread(question: Question) -> Generator[bytes]:
         with closing(function(load_request(call, question))) as items:
             while True:
