@@ -23,7 +23,8 @@ def releasing_connections() -> Generator[None]:
 
 
 def _open_connections() -> set[Any]:
+    """Return this thread's open connections, or none if the program has not set Django up."""
     connections = getattr(sys.modules.get("django.db"), "connections", None)
     if connections is None or not sys.modules["django.conf"].settings.configured:
         return set()
-    return {each for each in connections.all() if each.connection is not None}
+    return {database for database in connections.all() if database.connection is not None}

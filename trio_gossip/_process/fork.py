@@ -38,17 +38,28 @@ _sockets: WeakSet[Socket] = WeakSet()
 _callbacks: Final[list[Callable[[], None]]] = []
 _noticing: Final = threading.RLock()
 _pid = getpid()
+"""The process in which the cleanup has last run, or which has imported this module."""
+
+_MADV_WIPEONFORK: Final = 18
+_INVALID_ADVICE: Final = -1
+
 _marker: Final[Any] = mmap.mmap(-1, 1, mmap.MAP_PRIVATE) if sys.platform == "linux" else b"\0"
+"""A byte that the kernel zeroes in a child. While it is 1, this process is known not to be one.
+
+Reading it saves each call a ``getpid()``, which would slow bursts by a sixth. Where the kernel
+cannot do that, it stays 0.
+"""
 
 
 def _set_marker() -> None:
-    """Set a byte if Linux zeroes it in children. ``getpid()`` would slow bursts by a sixth."""
+    """Set the marker, if the kernel can be trusted to zero it in children."""
     if sys.platform == "linux":
         try:
-            _marker.madvise(-1)  # an emulator may accept any advice, and follow none
+            # A real kernel refuses this. An emulator may accept any advice, and follow none.
+            _marker.madvise(_INVALID_ADVICE)
         except OSError:
             with suppress(OSError):
-                _marker.madvise(18)  # MADV_WIPEONFORK
+                _marker.madvise(_MADV_WIPEONFORK)
                 _marker[0] = 1
 
 
@@ -70,7 +81,7 @@ def notice_fork() -> None:
     """Clean up if this process was forked without Python's hooks."""
     if not _marker[0] and _pid != getpid():
         with _noticing:
-            if _pid != getpid():
+            if _pid != getpid():  # another thread may have cleaned up meanwhile
                 # Trio's own hook has not run either: it would give work to the parent's threads.
                 cache = sys.modules.get("trio._core._thread_cache")
                 getattr(cache, "clear_worker_threads", lambda: None)()
@@ -80,8 +91,8 @@ def notice_fork() -> None:
 def _clean_up() -> None:
     global _pid  # noqa: PLW0603 - there is one per process
     # Trio's close() would unregister the socket from an epoll instance that the parent shares.
-    for each in list(_sockets):
-        descriptor = each.detach()
+    for inherited in list(_sockets):
+        descriptor = inherited.detach()
         if descriptor >= 0:
             os.close(descriptor)
     for callback in _callbacks:

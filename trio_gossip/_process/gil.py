@@ -15,7 +15,7 @@ import sys
 import threading
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
@@ -42,22 +42,45 @@ CALM_SECONDS: Final = 60.0
 """Seconds in which the other threads have hardly computed, after which the default is restored."""
 
 _DEFAULT_INTERVAL: Final = 0.005
+
 _BUSY_SHARE: Final = 0.02
+"""Share of a core above which threads count as computing."""
+
 _WARNING_SECONDS: Final = 600.0
+"""Minimum seconds between two warnings."""
+
+_NOT_SHORTENED: Final = math.inf
+_JUST_SHORTENED: Final = -math.inf
+
+
+class _Sample(NamedTuple):
+    """A time, and the CPU time that the process had used by then."""
+
+    at: float
+    used: float
+
+
+def _take_sample() -> _Sample:
+    return _Sample(monotonic(), unpatched_time.process_time())
 
 
 class GilWatch:
     """The state machine that shortens the switch interval, and warns."""
 
     def __init__(self) -> None:
-        self._restore_at = math.inf
+        self._restore_at = _NOT_SHORTENED
+        """When to restore the default interval. It is ``_JUST_SHORTENED`` until the next check.
+
+        State and time share one attribute, so that either thread changes both in one store.
+        """
         self._warn_at = -math.inf
         self._was_late = False
-        self._woken = monotonic(), unpatched_time.process_time()
-        """When the watched thread was last known to be on time, and the process's CPU time then."""
+        self._woken = _take_sample()
+        """The last moment at which the watched thread was known to be on time."""
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._guard, name="trio-gossip-watch", daemon=True)
         self._conditions: dict[Callable[[], bool], Callable[[], None]] = {}
+        """The conditions that are being polled, each with the function that wakes its task."""
 
     async def run(self) -> None:
         """Check the current thread until cancelled."""
@@ -67,11 +90,12 @@ class GilWatch:
             while True:
                 began = trio.current_time()
                 used = _used_by_other_threads()
-                self._woken = monotonic(), unpatched_time.process_time()
+                self._woken = _take_sample()
                 await trio.sleep(CHECK_SECONDS)
                 now = trio.current_time()
-                if not self.check(now, now - began, _used_by_other_threads() - used):
-                    self._woken = monotonic(), unpatched_time.process_time()
+                must_go_on = self.check(now, now - began, _used_by_other_threads() - used)
+                if not must_go_on:  # leave trio asleep until the process computes
+                    self._woken = _take_sample()
                     await self.poll(self._is_process_busy)
         finally:
             self._stop.set()
@@ -81,7 +105,7 @@ class GilWatch:
 
     async def poll(self, condition: Callable[[], bool]) -> None:
         """Evaluate a condition once a second in the watch's thread, and return when it is true."""
-        while not self._thread.is_alive():
+        while not self._thread.is_alive():  # it has not started yet, or could not start
             await trio.sleep(CHECK_SECONDS)
             if condition():
                 return
@@ -95,12 +119,12 @@ class GilWatch:
 
     def _is_process_busy(self) -> bool:
         """Return whether the process computes. Until it does, no thread can be starved."""
-        at, used = self._woken
+        woken = self._woken
         now = monotonic()
-        now_used = unpatched_time.process_time()
-        if now_used - used > _BUSY_SHARE * (now - at):
+        used = unpatched_time.process_time()
+        if used - woken.used > _BUSY_SHARE * (now - woken.at):
             return True
-        self._woken = now, now_used
+        self._woken = _Sample(now, used)  # a thread that sleeps on purpose is not overdue
         return False
 
     def _guard(self) -> None:
@@ -109,24 +133,37 @@ class GilWatch:
         A starved thread can take longer for one pass of its loop than its peers wait. This thread
         needs the GIL only once. It does not log, since a log handler may block.
         """
-        poll_at = wake_at = monotonic() + CHECK_SECONDS
+        poll_at = monotonic() + CHECK_SECONDS
+        wake_at = poll_at
         while not self._stop.wait(wake_at - monotonic()):
-            if (now := monotonic()) >= poll_at:
+            now = monotonic()
+            if now >= poll_at:
                 poll_at = now + CHECK_SECONDS
-                for condition in self._conditions.copy():
-                    if condition() and (wake := self._conditions.pop(condition, None)):
-                        wake()
-            at, used = self._woken
-            overdue_at = at + CHECK_SECONDS + LATE_SECONDS
-            wake_at = min(poll_at, overdue_at) if now < overdue_at else poll_at
-            used_since = unpatched_time.process_time() - used
-            if now >= overdue_at and used_since > _BUSY_SHARE * (now - at):
+                self._evaluate_conditions()
+
+            woken = self._woken
+            overdue_at = woken.at + CHECK_SECONDS + LATE_SECONDS
+            is_overdue = now >= overdue_at
+            wake_at = poll_at if is_overdue else min(poll_at, overdue_at)
+            # A process that has used no CPU time was paused, which no interval would change.
+            used_since = unpatched_time.process_time() - woken.used
+            if is_overdue and used_since > _BUSY_SHARE * (now - woken.at):
                 self._shorten()
 
+    def _evaluate_conditions(self) -> None:
+        # The watched thread may add or remove a condition at any time.
+        for condition in self._conditions.copy():
+            if condition() and (wake := self._conditions.pop(condition, None)):
+                wake()
+
     def _shorten(self) -> None:
-        if _has_interval(_DEFAULT_INTERVAL):
+        if _has_interval(_DEFAULT_INTERVAL):  # an interval that the program has chosen is kept
             sys.setswitchinterval(SHORT_INTERVAL)
-            self._restore_at = -math.inf
+            self._restore_at = _JUST_SHORTENED
+
+    @property
+    def _has_shortened(self) -> bool:
+        return self._restore_at != _NOT_SHORTENED
 
     def check(self, now: float, seconds: float, used: float) -> bool:
         """Judge a sleep that took ``seconds``, in which other threads ``used`` that much CPU.
@@ -137,9 +174,10 @@ class GilWatch:
         is_late = is_busy and seconds > CHECK_SECONDS + LATE_SECONDS
         if is_late:
             self._shorten()
-        if self._restore_at == -math.inf:
+
+        if self._restore_at == _JUST_SHORTENED:  # by this check, or by the guard, which cannot log
             logger.info("other threads keep this member waiting; shortening the switch interval")
-        elif is_late and self._was_late and now >= self._warn_at:
+        elif is_late and self._was_late and now >= self._warn_at:  # only lasting starvation warns
             self._warn_at = now + _WARNING_SECONDS
             logger.warning(
                 "this member's thread woke %.1f s late, while other threads of the process used"
@@ -149,18 +187,20 @@ class GilWatch:
                 100 * used / seconds,
             )
         self._was_late = is_late
-        if is_busy and self._restore_at < math.inf:
+
+        # Being on time may be due to the short interval, so only calm threads end it.
+        if is_busy and self._has_shortened:
             self._restore_at = now + CALM_SECONDS
         elif now >= self._restore_at:
             self.restore()
-        return is_busy or self._restore_at < math.inf
+        return is_busy or self._has_shortened
 
     def restore(self) -> None:
         """Restore the default interval, if this watch has shortened it."""
         # The guard acts only on the default interval, so the state has to change first.
-        if self._restore_at < math.inf:
-            self._restore_at = math.inf
-            if _has_interval(SHORT_INTERVAL):
+        if self._has_shortened:
+            self._restore_at = _NOT_SHORTENED
+            if _has_interval(SHORT_INTERVAL):  # otherwise the program has set its own meanwhile
                 sys.setswitchinterval(_DEFAULT_INTERVAL)
 
 

@@ -10,10 +10,13 @@ from traceback import walk_tb
 from typing import TYPE_CHECKING, Any, Final, cast
 
 if TYPE_CHECKING:
-    from types import CodeType
+    from types import CodeType, FrameType
 
 _NO_LOOP: Final = ("no running event loop", "no current event loop", "from async context")
+"""Parts of the errors that asyncio and trio raise in a thread without an event loop."""
+
 _LIBRARIES: Final = ("asyncio", "trio", "anyio", "trio_gossip", "concurrent", "contextlib")
+"""The packages whose frames do none of the program's work."""
 
 
 def needs_loop_for_result(function: Any, error: RuntimeError) -> bool:
@@ -23,38 +26,61 @@ def needs_loop_for_result(function: Any, error: RuntimeError) -> bool:
     of the program's frames must have failed in its first line of work, or in a ``return``.
     """
     lacks_loop = any(words in str(error) for words in _NO_LOOP)
-    if not (lacks_loop or "through trio.from_thread" in str(error)):
+    has_called_member = "through trio.from_thread" in str(error)  # a trio cluster's own error
+    if not (lacks_loop or has_called_member):
         return False
-    return inspect.iscoroutinefunction(inspect.unwrap(function)) or all(
+    if inspect.iscoroutinefunction(inspect.unwrap(function)):
+        return True
+    return all(
         _makes_result(frame.f_code, line, may_be_last=lacks_loop)
         for frame, line in walk_tb(error.__traceback__)
-        if frame.f_globals.get("__name__", "").partition(".")[0] not in _LIBRARIES
-        and frame.f_code.co_name not in ("<listcomp>", "<genexpr>")
+        if _is_programs_function(frame)
     )
 
 
+def _is_programs_function(frame: FrameType) -> bool:
+    """Return whether a frame is the program's. A comprehension counts as part of its function."""
+    package = frame.f_globals.get("__name__", "").partition(".")[0]
+    return package not in _LIBRARIES and frame.f_code.co_name not in ("<listcomp>", "<genexpr>")
+
+
 def _makes_result(code: CodeType, line: int, *, may_be_last: bool) -> bool:
+    """Return whether a function that has failed in a line was about to return an awaitable.
+
+    Args:
+        code: The function's code.
+        line: The number of the line that has failed.
+        may_be_last: Whether a line of a ``return`` qualifies too, and not only the first line that
+            calls or stores something.
+    """
     steps: list[Any] = [
-        each for each in dis.get_instructions(code) if each.positions and each.positions.lineno
+        step for step in dis.get_instructions(code) if step.positions and step.positions.lineno
     ]
-    work = [each.positions.lineno for each in steps if each.opname.startswith(("CALL", "STORE"))]
-    results = [
-        range(each.positions.lineno, each.positions.end_lineno + 1)
-        for each, after in pairwise(steps)
-        if after.opname == "RETURN_VALUE" and each.opname.startswith(("CALL", "LOAD_FAST"))
+    # Only the result of a call or a variable can be an awaitable, and not a constant such as None.
+    returns = [
+        range(step.positions.lineno, step.positions.end_lineno + 1)
+        for step, following in pairwise(steps)
+        if following.opname == "RETURN_VALUE" and step.opname.startswith(("CALL", "LOAD_FAST"))
     ]
-    return any(line == min(work, default=0) or (may_be_last and line in each) for each in results)
+    if not returns:
+        return False
+    work = [step.positions.lineno for step in steps if step.opname.startswith(("CALL", "STORE"))]
+    if line == min(work, default=0):  # a second call would repeat nothing
+        return True
+    return may_be_last and any(line in lines for lines in returns)
 
 
 def is_program_ending(error: SystemExit) -> bool:
     """Return whether an exit comes from a signal handler, or from a wait at interpreter exit."""
     frames = [frame for frame, _ in walk_tb(error.__traceback__)]
     if threading.current_thread() is not threading.main_thread():
-        return frames[-1].f_globals.get("__package__") in ("trio_gossip._api.blocking", __package__)
-    # A signal handler is passed the frame that it has interrupted.
+        # No signal handler runs here. The library raises SystemExit only when the program ends.
+        raised_in = frames[-1].f_globals.get("__package__")
+        return raised_in in ("trio_gossip._api.blocking", __package__)
+    # A signal handler is passed the frame that it has interrupted, by name or in *args.
     for outer, inner in pairwise(frames):
         for value in inner.f_locals.values():
             arguments = cast("tuple[object, ...]", value if type(value) is tuple else (value,))
-            if any(each is outer for each in arguments):
+            if any(argument is outer for argument in arguments):
                 return True
     return False

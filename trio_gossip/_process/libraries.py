@@ -22,6 +22,7 @@ def find_asyncio_loop() -> AbstractEventLoop | None:
 
 def shield_from_anyio() -> AbstractContextManager[object]:
     """Return a block of an asyncio task that no enclosing scope of anyio cancels."""
+    # Without its backend anyio has no scopes, and making one would import that backend.
     anyio = sys.modules.get("anyio") if "anyio._backends._asyncio" in sys.modules else None
     return nullcontext() if anyio is None else anyio.CancelScope(shield=True)
 

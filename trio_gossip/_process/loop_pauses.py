@@ -34,30 +34,40 @@ _SIGEV_THREAD_ID: Final = 4
 class Pauser:
     """The checks that a loop makes after an alarm, for as long as it is saturated.
 
-    ``member_time`` returns the CPU time of the member's thread. It also advances while that thread
-    waits for the GIL, since each poll wakes it.
+    Args:
+        loop: The program's loop.
+        member_time: Returns the CPU time of the member's thread. That time also advances while the
+            thread waits for the GIL, since each poll of the loop wakes it.
     """
 
     def __init__(self, loop: AbstractEventLoop, member_time: Callable[[], int]) -> None:
         self._loop = loop
         self._member_time = member_time
-        self._seen = 0
+        self._member_time_seen = 0
         self._cancel_timer: Callable[[], None] = lambda: None
-        self._checked = monotonic(), unpatched_time.thread_time()
+        self._checked_at = monotonic()
+        self._used_at_check = unpatched_time.thread_time()
+        """The CPU time of the loop's thread at the last check."""
 
     def check(self) -> None:
         """Pause while the member has work, and check again soon, if the loop is saturated."""
+        # An alarm replaces the timer instead of relying on it: under freezegun it may never fire.
         self._cancel_timer()
-        at, used = self._checked
-        if unpatched_time.thread_time() - used > _SATURATED_SHARE * (monotonic() - at):
+        used = unpatched_time.thread_time() - self._used_at_check
+        if used > _SATURATED_SHARE * (monotonic() - self._checked_at):
             with suppress(OSError):  # the member's thread has ended, or this is a forked child
-                for _ in range(_SLEEPS_PER_PAUSE):
-                    seen, self._seen = self._seen, self._member_time()
-                    if seen == self._seen:
-                        break
-                    unpatched_time.sleep(_SLEEP_SECONDS)
+                self._sleep_while_member_works()
                 self._cancel_timer = self._loop.call_later(_CHECK_SECONDS, self.check).cancel
-        self._checked = monotonic(), unpatched_time.thread_time()
+        self._checked_at = monotonic()
+        self._used_at_check = unpatched_time.thread_time()
+
+    def _sleep_while_member_works(self) -> None:
+        for _ in range(_SLEEPS_PER_PAUSE):  # a member that is never done must not stop the loop
+            member_time = self._member_time()
+            if member_time == self._member_time_seen:
+                return
+            self._member_time_seen = member_time
+            unpatched_time.sleep(_SLEEP_SECONDS)
 
 
 @contextmanager
@@ -72,17 +82,23 @@ def cpu_alarms(loop: AbstractEventLoop, callback: Callable[[], None]) -> Generat
         callback()
 
     try:
+        # A program that has set a handler for SIGURG keeps that signal, and gets no alarms.
         if sys.platform == "linux" and signal.getsignal(signal.SIGURG) == signal.SIG_DFL:
             libc = ctypes.CDLL("librt.so.1", use_errno=True)
             timer = ctypes.c_void_p()
             # A blocked signal runs no handler and interrupts no system call. If the program
             # unblocks this one, it is ignored. It stays blocked for the loop's other members.
             signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGURG])
+
+            # A descriptor from which the blocked signal can be read. The C structures are padded
+            # with zeros to at least their real size.
             sigset = struct.pack("L128x", 1 << (signal.SIGURG - 1))
             alarms = _checked(libc.signalfd(-1, sigset, 0))
             cleanup.callback(os.close, alarms)
             os.set_blocking(alarms, False)
             os.set_inheritable(alarms, False)
+
+            # A timer on this thread's CPU time, which sends the signal to this thread only.
             thread = threading.get_native_id()
             clock = unpatched_time.CLOCK_THREAD_CPUTIME_ID
             sigevent = struct.pack("Piii48x", 0, signal.SIGURG, _SIGEV_THREAD_ID, thread)
@@ -90,6 +106,7 @@ def cpu_alarms(loop: AbstractEventLoop, callback: Callable[[], None]) -> Generat
             cleanup.callback(libc.timer_delete, timer)
             itimerspec = struct.pack("4l16x", 0, _ALARM_NANOSECONDS, 0, _ALARM_NANOSECONDS)
             _checked(libc.timer_settime(timer, 0, itimerspec, None))
+
             loop.add_reader(alarms, on_alarm)
             cleanup.callback(loop.remove_reader, alarms)
     except OSError as error:
@@ -102,6 +119,7 @@ def cpu_alarms(loop: AbstractEventLoop, callback: Callable[[], None]) -> Generat
 
 
 def _checked(result: int) -> int:
+    """Return the result of a C function, or raise its ``errno``."""
     if result < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
     return result

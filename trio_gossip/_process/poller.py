@@ -44,14 +44,16 @@ class _Meter(Protocol):
 class Poller(trio.abc.Clock):
     """A clock for :func:`trio.run` that runs callbacks instead of letting trio sleep."""
 
-    _runnable: Sized
-    _next_deadline: Callable[[], float]
-    _trio_descriptor: int
-
     def __init__(self, find_meter: Callable[[], _Meter | None]) -> None:
         self._find_meter = find_meter
         self._readers: dict[int, Callable[[], bool]] = {}
         self._poll: _Epoll | None = None
+        """The poller's own epoll object, or None while it does nothing."""
+        # `attach` takes these from trio's run loop: its queue of runnable tasks, the function that
+        # returns its next deadline, and its epoll descriptor.
+        self._runnable: Sized
+        self._next_deadline: Callable[[], float]
+        self._trio_descriptor: int
 
     def start_clock(self) -> None:
         """Do nothing: the clock is always running."""
@@ -65,7 +67,8 @@ class Poller(trio.abc.Clock):
         task: Any = trio.lowlevel.current_task()
         with suppress(AttributeError):
             runner = task._runner
-            self._runnable, self._next_deadline = runner.runq, runner.deadlines.next_deadline
+            self._runnable = runner.runq
+            self._next_deadline = runner.deadlines.next_deadline
             self._trio_descriptor = runner.io_manager._epoll.fileno()
             self._open()
 
@@ -89,9 +92,10 @@ class Poller(trio.abc.Clock):
         The callback runs outside of any task, and must not raise. It returns False to leave the
         descriptor to the task that waits for it, and is then removed.
         """
-        if (known := self._readers.get(descriptor)) == callback:
+        known = self._readers.get(descriptor)
+        if known == callback:
             return
-        if known is not None:
+        if known is not None:  # the descriptor's number has been reused
             self.remove_reader(descriptor, known)
         if self._poll is not None:
             with suppress(OSError):  # another task has closed it, or the kernel's limit is reached
@@ -111,34 +115,45 @@ class Poller(trio.abc.Clock):
                 self._open()
 
     def deadline_to_sleep_time(self, deadline: float) -> float:
-        """Serve readers until trio has work, and return the seconds that it may still sleep."""
+        """Serve readers until trio has work, and return the seconds that it may still sleep.
+
+        Trio has work when a task is runnable, when its deadline has passed, or when its own
+        descriptor is ready. Each frame passes through this loop, so it calls no helpers.
+        """
         readers = self._readers
         now = monotonic()
         if len(readers) < 2 or deadline <= now:  # the mailbox alone is not worth a second poll
             return deadline - now
         meter = self._find_meter()
-        busy = 0.0
+        busy = 0.0  # the seconds spent in callbacks since all descriptors were last seen idle
         if meter is not None:
             meter.before_io_wait(deadline - now)
         while self._poll is not None and now < deadline and not self._runnable:
-            if busy >= BUSY_SECONDS:
+            if busy >= BUSY_SECONDS:  # a stream that is always readable must not starve trio
                 if self._poll.poll(0, 1):  # trio's own descriptor may be among the ready ones
                     break
                 busy = 0.0
             timeout = deadline - now if deadline < now + SLEEP_SECONDS_MAX else SLEEP_SECONDS_MAX
-            woke = None
+            woke = None  # when the first callback of this pass began
             for descriptor, _ in self._poll.poll(timeout, 32):  # the default allocates 12 kB
+                # An earlier callback may have removed this reader, or woken a task that goes first.
                 if descriptor in readers and not self._runnable:
-                    woke, callback = woke or monotonic(), readers[descriptor]
+                    if woke is None:
+                        woke = monotonic()
+                    callback = readers[descriptor]
                     if not callback():
                         self.remove_reader(descriptor, callback)
             if woke is None:  # only trio's own descriptor is ready, or the deadline has passed
                 break
-            now, was_due, deadline = monotonic(), deadline, self._next_deadline()
+
+            now = monotonic()
+            old_deadline = deadline
+            deadline = self._next_deadline()  # a callback may have set or cancelled a timer
             busy += now - woke
             # The meter needs each long callback, and the time at which trio's next pass is due.
-            if meter is not None and (deadline != was_due or busy >= BUSY_SECONDS):
-                meter.record_pass(woke, now, now if self._runnable or deadline < now else deadline)
+            if meter is not None and (deadline != old_deadline or busy >= BUSY_SECONDS):
+                next_pass_at = now if self._runnable or deadline < now else deadline
+                meter.record_pass(woke, now, next_pass_at)
         return 0.0
 
 

@@ -58,11 +58,13 @@ class ExitHandler:
     def __init__(self, callback: Callable[[], None]) -> None:
         self._callback: Callable[[], None] | None = callback
         self._pid = os.getpid()
+        self._finalizer: Finalize  # made by `_register`
         self._register()
         # A child of forkserver clears its exit handlers after it has imported its target's module.
         register_after_fork(self, ExitHandler._register)
 
     def _register(self) -> None:
+        # A real child must not run its parent's handler, and a cancelled one stays cancelled.
         if self._callback is not None and self._pid == os.getpid():
             self._finalizer = Finalize(None, self._callback, exitpriority=_EXIT_PRIORITY)
 
@@ -93,6 +95,7 @@ class Program:
         self._members: Collection[_Member] = ()
         self._has_hook = False
         self._has_drained = False
+        """Whether calls and jobs have finished, so that threads which follow a member may end."""
         self._waiting: dict[threading.Thread, float] = {}
         """The threads that are blocked in a call, and since when."""
         self._looping: dict[threading.Thread, float] = {}
@@ -109,7 +112,7 @@ class Program:
                 for name in _POOLS:  # they register their hooks on import, and the newest is first
                     import_module(name)
                 getattr(threading, "_register_atexit", atexit.register)(self._at_end_of_main)
-            except RuntimeError:
+            except RuntimeError:  # the hooks are running or over, so the main thread has ended
                 self.is_ending = True
         if self.is_ending:
             self._drain_later()
@@ -129,11 +132,12 @@ class Program:
             if not self._drain(monotonic() + 1.2 * FOLLOW_SECONDS):
                 self._drain_later()
         except KeyboardInterrupt:
-            for each in tuple(self._members):
-                each.cut_drain(outputs=True)
+            for member in tuple(self._members):
+                member.cut_drain(outputs=True)
             raise
 
     def _drain_later(self) -> None:
+        """Wait for the program's end, and then drain, in a thread that Python does not wait for."""
         name = "trio-gossip-exit"
         try:
             threading.Thread(target=self._drain, args=[math.inf], name=name, daemon=True).start()
@@ -144,31 +148,44 @@ class Program:
         """Finish all calls and jobs once the program has ended. Return False at the deadline."""
         pause = threading.Event()  # a test may have patched time.sleep
         while self._members and (busy := self._find_busy(FOLLOW_SECONDS)):
-            others = [each for each in busy if not _is_in_pool(each)]
-            # A singleton may keep a pool busy until it is told to stop.
-            if not others and (
-                all(map(_is_idle, busy)) or any(m.runs_singleton for m in tuple(self._members))
-            ):
-                break
-            if others and monotonic() >= deadline:
+            if all(map(_is_in_pool, busy)):
+                # Work in a pool keeps the program alive. No deadline applies, because Python shuts
+                # the pools down as soon as this hook returns.
+                if self._are_pools_done(busy):
+                    break
+            elif monotonic() >= deadline:
                 return False
             pause.wait(_POLL_SECONDS)
-        for future in [each.finish_work_at_exit() for each in tuple(self._members)]:
-            if future is not None:
-                future.exception()
+
+        # Start all drains before waiting for any.
+        drains = [member.finish_work_at_exit() for member in tuple(self._members)]
+        for drain in drains:
+            if drain is not None:
+                drain.exception()  # waits, and does not raise
         self._has_drained = True
         return True
+
+    def _are_pools_done(self, pool_threads: list[threading.Thread]) -> bool:
+        """Return whether the drain need not wait any longer for the threads of pools."""
+        if all(map(_is_idle, pool_threads)):
+            return True
+        # A singleton may keep a pool busy until the drain tells it to stop.
+        return any(member.runs_singleton for member in tuple(self._members))
 
     def _find_busy(self, seconds: float) -> list[threading.Thread]:
         """Return the threads that Python waits for, except those that have followed that long."""
         main = threading.main_thread()
-        before = monotonic() - seconds
+        cutoff = monotonic() - seconds
+        others = [thread for thread in threading.enumerate() if thread is not main]
         return [
-            each
-            for each in threading.enumerate()
-            if not (each.daemon or each is main)
-            and min(self._waiting.get(each, math.inf), self._looping.get(each, math.inf)) > before
+            thread
+            for thread in others
+            if not thread.daemon and self._follows_since(thread) > cutoff
         ]
+
+    def _follows_since(self, thread: threading.Thread) -> float:
+        """Return since when a thread has followed a member, or infinity if it does not."""
+        return min(self._waiting.get(thread, math.inf), self._looping.get(thread, math.inf))
 
     # -- threads that follow a member ---------------------------------------------------
 
@@ -190,45 +207,65 @@ class Program:
             self._exit_if_over()
 
     def wait_for_result(self, future: Future[R], timeout: float | None) -> R:
-        """Wait for a result, but raise SystemExit if the program has ended."""
+        """Wait for a result, but raise SystemExit if the program has ended.
+
+        Raises:
+            TimeoutError: ``timeout`` has passed, or this is the future's own error.
+        """
         me = threading.current_thread()
         began = monotonic()
         end = math.inf if timeout is None else began + timeout
         if sys.platform == "win32" and me is threading.main_thread():
-            while not future.done() and (rest := end - monotonic()) > 0:
-                with suppress(TimeoutError):
-                    future.exception(min(_CTRL_C_POLL_SECONDS, rest))
-            return future.result(0)
-        if me.daemon or me is threading.main_thread():
+            return _wait_for_ctrl_c_too(future, end)
+        if me.daemon or me is threading.main_thread():  # these cannot hold up the program's end
             return future.result(timeout)
-        self._waiting[me], seconds = began, FOLLOW_SECONDS
+
+        # Any other thread waits in slices, and checks after each whether it should end.
+        self._waiting[me] = began
+        slice_seconds = FOLLOW_SECONDS
         try:
             while True:
                 try:
-                    return future.result(min(seconds, end - monotonic()))
+                    return future.result(min(slice_seconds, end - monotonic()))
                 except TimeoutError:
-                    if future.done() or monotonic() >= end:
+                    if future.done() or monotonic() >= end:  # more than a slice has ended
                         raise
                 self._exit_if_over()
-                seconds = _POLL_SECONDS if self.is_ending else FOLLOW_SECONDS
+                slice_seconds = _POLL_SECONDS if self.is_ending else FOLLOW_SECONDS
         finally:
             self._waiting.pop(me, None)
 
     def _exit_if_over(self) -> None:
-        is_main = threading.current_thread() is threading.main_thread()  # in an exit handler
+        """End the calling thread if the members have drained, and all threads only follow them."""
+        # After the drain the main thread runs exit handlers, which may still use a member.
+        is_main = threading.current_thread() is threading.main_thread()
         if self._has_drained and not is_main and not self._find_busy(0.0):
             raise SystemExit
 
 
+def _wait_for_ctrl_c_too(future: Future[R], end: float) -> R:
+    """Wait for a result in slices, because on Windows Ctrl-C does not end a wait for a lock."""
+    while not future.done() and (remaining := end - monotonic()) > 0:
+        with suppress(TimeoutError):
+            future.exception(min(_CTRL_C_POLL_SECONDS, remaining))
+    return future.result(0)
+
+
 def _is_in_pool(thread: threading.Thread) -> bool:
-    return any(thread in getattr(sys.modules.get(name), of, ()) for name, of in _POOLS.items())
+    """Return whether a thread works for a thread pool, or manages a process pool."""
+    return any(
+        thread in getattr(sys.modules.get(module), table, ()) for module, table in _POOLS.items()
+    )
 
 
 def _is_idle(thread: threading.Thread) -> bool:
     """Return whether a pool's thread runs no function of the program."""
     frame = getattr(sys, "_current_frames", dict[int, Any])().get(thread.ident or 0)
     is_worker = thread in getattr(sys.modules["concurrent.futures.thread"], "_threads_queues", ())
-    return not is_worker or frame is None or frame.f_code.co_name == "_worker"
+    if not is_worker:  # it manages a process pool, whose functions run in other processes
+        return True
+    # A worker that waits for work has the pool's own loop as its top frame.
+    return frame is None or frame.f_code.co_name == "_worker"
 
 
 PROGRAM: Final = Program()

@@ -37,17 +37,20 @@ class Recancelled(CoroutineProxy[Result]):
         self._task = task
         self._is_stopping = is_stopping
         self._delivered: weakref.ref[BaseException] | None = None
+        """The cancellation that the function has got, or None before it and before a repeat."""
         self._is_repeat = False
 
     def throw(self, error: BaseException, *_: object) -> Any:
         """Raise an error in the function, and keep track of a cancellation of the run."""
         is_stop = isinstance(error, asyncio.CancelledError) and self._is_stopping()
+        # Other cancellations are the function's own business, such as those of its timeouts.
         if not is_stop or self._delivered is not None:
             return self._coroutine.throw(error)
         awaited = self._deliver(error.args)
         if self._is_repeat and self._is_swallowed:
             # On a busy queue, `wait_for` of Python 3.11 swallows every cancellation that takes a
-            # pass of the loop to arrive.
+            # pass of the loop to arrive. So the next one is raised at once. The task never sees
+            # the future that the function was about to wait for, so do its part here.
             if asyncio.isfuture(awaited):
                 awaited._asyncio_future_blocking = False
                 awaited.cancel()
@@ -56,7 +59,9 @@ class Recancelled(CoroutineProxy[Result]):
         return awaited
 
     def _deliver(self, args: tuple[Any, ...]) -> Any:
-        errors = [asyncio.CancelledError(*args)]  # a new one, which no frame of ours may keep alive
+        """Raise a new cancellation in the function, and return what the function awaits next."""
+        # The error is popped from a list, because a variable of this frame would keep it alive.
+        errors = [asyncio.CancelledError(*args)]
         self._delivered = weakref.ref(errors[0])
         return self._coroutine.throw(errors.pop())
 
@@ -65,6 +70,8 @@ class Recancelled(CoroutineProxy[Result]):
         return self._delivered is not None and self._delivered() is None
 
     def _check(self, delivered: object) -> None:
+        """Cancel the function again if it has swallowed ``delivered``, or else check later."""
+        # A newer cancellation has a timer of its own.
         if self._task.done() or delivered is not self._delivered:
             return
         if self._is_swallowed:

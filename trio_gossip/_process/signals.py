@@ -54,7 +54,7 @@ supervisor that signals both a process and its group.
 _INTERRUPTING: Final = frozenset({"_signal", "asyncio.runners", "trio._core._ki"})
 """Modules whose SIGINT handlers are known to interrupt the program."""
 
-_run_exit_handlers: Final[Callable[[], object]] = getattr(atexit, "_run_exitfuncs", bool)
+_run_exit_handlers: Final[Callable[[], object]] = getattr(atexit, "_run_exitfuncs", lambda: None)
 
 
 @attrs.define(eq=False)
@@ -91,7 +91,7 @@ async def leave_at_sigterm(*, is_simulated: bool) -> AsyncGenerator[Block]:
         handler.blocks.remove(block)
         if handler.was_called:
             handler.cancel_next()
-            if not handler.blocks and _is_pool_worker():
+            if not handler.blocks and _is_pool_worker():  # an interrupt would not end it
                 handler.end_all()
         handler.release()
     if handler.was_called:
@@ -141,7 +141,7 @@ def waking_at_sigterm(
     interrupt_at_sigterm(members)
     handler = signal.getsignal(signal.SIGTERM)
     is_main = threading.current_thread() is threading.main_thread()
-    if not (isinstance(handler, _Handler) and is_main):
+    if not (isinstance(handler, _Handler) and is_main):  # the signal is not ours to handle
         yield
         return
     handler.install(loop)
@@ -150,7 +150,9 @@ def waking_at_sigterm(
         yield
     finally:
         handler.loop_blocks -= 1
-        # A loop that closes resets its signals, which would drop the handler of other members.
+        # A loop that closes resets its signals, which would drop the handler of other members. So
+        # the last block takes the signal from the loop, unless the program has replaced the
+        # handler. If the loop is not running, the garbage collector is closing the block.
         is_ours = signal.getsignal(signal.SIGTERM) is handler
         if is_ours and loop.is_running() and not handler.loop_blocks:
             with suppress(NotImplementedError):  # on Windows
@@ -163,7 +165,9 @@ def _find_handler() -> _Handler:
     """Install and return the shared handler, or return an inactive one if that is not possible."""
     found = signal.getsignal(signal.SIGTERM)
     handler = found if isinstance(found, _Handler) else _Handler()
-    if found not in (signal.SIG_DFL, handler) or _get_c_handler() not in {None, handler.c_handler}:
+    if found not in (signal.SIG_DFL, handler):  # the program handles or ignores the signal
+        return _Handler()
+    if _get_c_handler() not in {None, handler.c_handler}:  # a server written in C handles it
         return _Handler()
     try:
         signal.signal(signal.SIGTERM, handler)
@@ -187,17 +191,30 @@ def _get_c_handler() -> int | None:
 
 
 class _Handler:
-    """The SIGTERM handler that is installed while members are running."""
+    """The SIGTERM handler that is installed while members are running.
 
-    token: trio.lowlevel.TrioToken
+    Only the main thread can interrupt the program. So when a wait in another thread has ended,
+    that thread sends SIGTERM to the main thread again, and the handler *resumes*.
+
+    Attributes:
+        token: The token of the trio run that has the blocks. It is set with the first block.
+        blocks: The open blocks of members under trio, oldest first.
+        threads: The members that run in threads of their own.
+        c_handler: The address of the C function through which Python calls this handler.
+        loop_blocks: The number of open :func:`waking_at_sigterm` blocks.
+        all_ended: Set when the last block has ended after SIGTERM.
+    """
 
     def __init__(self) -> None:
+        self.token: trio.lowlevel.TrioToken
         self.blocks: list[Block] = []
         self.threads: Collection[ThreadMember] = ()
         self.c_handler: int | None = None
         self.loop_blocks = 0
         self._is_resuming = False
+        """Whether the next SIGTERM is the handler's own."""
         self._has_sent_sigint = False
+        """Whether the program's own SIGINT handler has had its chance."""
         self._called_at = math.inf
         self.all_ended = trio.Event()
         self._previous_excepthook = sys.excepthook
@@ -211,12 +228,15 @@ class _Handler:
         """Replace the handler of the process, and that of ``loop``."""
         if loop is not None:
             with suppress(NotImplementedError):  # on Windows
-                loop.add_signal_handler(signal.SIGTERM, int)  # installs its wakeup descriptor
+                # Only the side effect counts: the loop installs its wakeup descriptor.
+                loop.add_signal_handler(signal.SIGTERM, lambda: None)
         signal.signal(signal.SIGTERM, self)
 
     def release(self) -> None:
         """Restore the default action, unless a member is left or the process is terminating."""
-        if not (self.was_called or self.has_members()) and signal.getsignal(signal.SIGTERM) is self:
+        if self.was_called or self.has_members():
+            return
+        if signal.getsignal(signal.SIGTERM) is self:  # the program may have installed its own
             with suppress(ValueError):  # not the main thread; the handler then acts as the default
                 signal.signal(signal.SIGTERM, signal.SIG_DFL)
 
@@ -232,14 +252,28 @@ class _Handler:
             return
         if 0 <= monotonic() - self._called_at < REPEAT_SECONDS:
             return
-        if self.was_called or not self.has_members():
+        if self.was_called or not self.has_members():  # a later signal, or nothing to drain
             _end()
+
         self._called_at = monotonic()
         if signal.getsignal(signal.SIGTERM) is not self:
             # The program's handler has passed the signal on. The second stage starts with another
             # SIGTERM, which has to arrive here and must not run that handler again.
             self.install(find_asyncio_loop())
-        self._previous_excepthook, sys.excepthook = sys.excepthook, self._excepthook
+        self._hook_into_exits()
+
+        # Let the work finish before the program is interrupted.
+        if self.blocks:
+            self.token.run_sync_soon(trio.lowlevel.spawn_system_task, self._cancel_after_work)
+        elif drains := self._finish_work_in_threads():
+            self._resume_after(drains)
+        else:
+            self._interrupt(frame)
+
+    def _hook_into_exits(self) -> None:
+        """Make the process end by the signal, wherever the coming interrupt will be caught."""
+        self._previous_excepthook = sys.excepthook
+        sys.excepthook = self._excepthook
         for name in ("click.globals", "typer._click.globals"):
             get_context = getattr(sys.modules.get(name), "get_current_context", None)
             if get_context is not None and (context := get_context(silent=True)) is not None:
@@ -247,12 +281,6 @@ class _Handler:
         processes = sys.modules.get("multiprocessing.util")
         if processes is not None:  # its child processes do not call sys.excepthook
             processes.Finalize(None, self._end_child, exitpriority=-1)
-        if self.blocks:
-            self.token.run_sync_soon(trio.lowlevel.spawn_system_task, self._cancel_after_work)
-        elif calls := self._finish_work_in_threads():
-            self._resume_after(calls)
-        else:
-            self._interrupt(frame)
 
     async def _cancel_after_work(self) -> None:
         async with trio.open_nursery() as nursery:
@@ -261,15 +289,16 @@ class _Handler:
         self.cancel_next()
 
     def _finish_work_in_threads(self) -> list[Future[None]]:
-        if not hasattr(signal, "pthread_kill"):  # Windows
+        if not hasattr(signal, "pthread_kill"):  # on Windows the handler could not resume
             return []
         futures = [member.finish_work() for member in tuple(self.threads)]
         return [future for future in futures if future is not None]
 
-    def _resume_after(self, calls: list[Future[None]], seconds: float = 0.0) -> None:
+    def _resume_after(self, futures: list[Future[None]], seconds: float = 0.0) -> None:
         """Wake the main thread with the signal again, ``seconds`` after all futures are done."""
-        if calls:
-            calls[0].add_done_callback(lambda _: self._resume_after(calls[1:], seconds))
+        if futures:
+            first, *others = futures
+            first.add_done_callback(lambda _: self._resume_after(others, seconds))
             return
         if seconds:
             timer = threading.Timer(seconds, self._resume_after, [[]])
@@ -284,27 +313,27 @@ class _Handler:
 
     def _interrupt(self, frame: FrameType | None) -> None:
         """Interrupt the main thread as Ctrl-C does, or terminate if the program has finished."""
-        processes = sys.modules.get("multiprocessing.util")
-        is_exiting = processes is not None and processes.is_exiting()
-        if is_exiting or getattr(threading, "_SHUTTING_DOWN", False) or _is_pool_worker():
-            # Python starts the exit handlers only when these have ended, including the main thread.
-            if any(not each.daemon and each.is_alive() for each in threading.enumerate()):
+        if _is_exiting() or _is_pool_worker():  # an interrupt would not end the process
+            # Python starts the exit handlers only when all threads but daemons have ended,
+            # including the main thread. Until then they are certain not to have run.
+            if any(not thread.daemon and thread.is_alive() for thread in threading.enumerate()):
                 self._run_exit_handlers_early()
             self.end_all()
-        interrupt = signal.getsignal(signal.SIGINT)
+
+        sigint_handler = signal.getsignal(signal.SIGINT)
         members = tuple(self.threads)
         can_resume = hasattr(signal, "pthread_kill")  # not on Windows
-        if can_resume and members and all(each.is_ending for each in members):
+        if can_resume and members and all(member.is_ending for member in members):
             # The program is stopping by itself. Cut short neither the drains nor what follows them.
             atexit.register(self._end_at_exit, os.getpid())
-            self._resume_after([each.ended for each in members], OWN_HANDLER_SECONDS)
-        elif not callable(interrupt) or self._has_sent_sigint:  # a background job ignores SIGINT
-            if (loop := find_asyncio_loop()) is None:
-                raise KeyboardInterrupt
-            loop.call_soon_threadsafe(signal.default_int_handler, signal.SIGINT, None)  # in no task
-        elif getattr(getattr(interrupt, "func", interrupt), "__module__", "") in _INTERRUPTING:
-            interrupt(signal.SIGINT, frame)  # under asyncio it cancels the main task
+            self._resume_after([member.ended for member in members], OWN_HANDLER_SECONDS)
+        elif not callable(sigint_handler) or self._has_sent_sigint:
+            # SIGINT is ignored, as in a background job, or its handler has not ended the program.
+            _raise_keyboard_interrupt()
+        elif _is_known_to_interrupt(sigint_handler):
+            sigint_handler(signal.SIGINT, frame)  # under asyncio it cancels the main task
         else:
+            # Try the program's own handler, and come back in case it does not stop the members.
             self._has_sent_sigint = True
             if can_resume:
                 self._resume_after([], OWN_HANDLER_SECONDS)
@@ -335,9 +364,10 @@ class _Handler:
             atexit.register(self._end_at_exit, os.getpid())
 
     def _end_at_exit(self, pid: int) -> None:
-        atexit.unregister(self._end_at_exit)
-        if pid == os.getpid():
-            _run_exit_handlers()  # the older ones
+        """Terminate by SIGTERM from an exit handler that the process ``pid`` has registered."""
+        atexit.unregister(self._end_at_exit)  # or it would be run again below
+        if pid == os.getpid():  # a forked child inherits the handler, but got no signal
+            _run_exit_handlers()  # the older ones, which would otherwise never run
             self.end_all()
 
     def _run_exit_handlers_early(self) -> None:
@@ -345,22 +375,46 @@ class _Handler:
         if (processes := sys.modules.get("multiprocessing.util")) is not None:
             if processes.process.parent_process() is not None:  # the handlers may be the parent's
                 return
-            atexit.unregister(getattr(processes, "_exit_function", bool))
+            # This handler would wait for the child processes.
+            atexit.unregister(getattr(processes, "_exit_function", lambda: None))
         atexit.unregister(self._end_at_exit)
         _run_exit_handlers()
 
     def _end_child(self) -> None:
-        if _is_interrupt(sys.exc_info()[1]):
+        """Terminate by SIGTERM if the interrupt has ended a child process of multiprocessing."""
+        if _is_interrupt(sys.exception()):
             self.end_all()
 
     def end_all(self) -> NoReturn:
         """Let the members in threads leave, and terminate by SIGTERM."""
-        for each in tuple(self.threads):
-            each.finish_at_exit()
-        for stream in (sys.stdout, sys.stderr):
+        for member in tuple(self.threads):
+            member.finish_at_exit()
+        for stream in (sys.stdout, sys.stderr):  # the signal would lose what a pipe has buffered
             with suppress(AttributeError, OSError, ValueError):  # the stream is None or closed
                 stream.flush()
         _end()
+
+
+def _is_exiting() -> bool:
+    """Return whether the program's main code has ended, also in a child of multiprocessing."""
+    processes = sys.modules.get("multiprocessing.util")
+    if processes is not None and processes.is_exiting():
+        return True
+    return bool(getattr(threading, "_SHUTTING_DOWN", False))
+
+
+def _is_known_to_interrupt(sigint_handler: object) -> bool:
+    """Return whether a SIGINT handler is that of Python, asyncio or trio."""
+    function = getattr(sigint_handler, "func", sigint_handler)  # asyncio's is a partial
+    return getattr(function, "__module__", "") in _INTERRUPTING
+
+
+def _raise_keyboard_interrupt() -> None:
+    """Raise KeyboardInterrupt here, or under asyncio in a callback, so that no task gets it."""
+    loop = find_asyncio_loop()
+    if loop is None:
+        raise KeyboardInterrupt
+    loop.call_soon_threadsafe(signal.default_int_handler, signal.SIGINT, None)
 
 
 def _is_pool_worker() -> bool:
@@ -369,17 +423,23 @@ def _is_pool_worker() -> bool:
     The workers of ``ProcessPoolExecutor`` do that, and those of loky, which joblib uses.
     """
     processes = sys.modules.get("multiprocessing.process")
-    target = processes and getattr(processes.current_process(), "_target", None)
+    if processes is None:
+        return False
+    target = getattr(processes.current_process(), "_target", None)
     return getattr(target, "__name__", "") == "_process_worker"
 
 
 def _is_interrupt(error: BaseException | None) -> bool:
     """Return whether an error only results from SIGTERM, as in tasks that outlive a member."""
-    expected = (KeyboardInterrupt, ClusterStoppedError)
-    return error is not None and BaseExceptionGroup("", [error]).split(expected)[1] is None
+    if error is None:
+        return False
+    # Wrapping it in a group covers a single error and nested groups alike.
+    _, others = BaseExceptionGroup("", [error]).split((KeyboardInterrupt, ClusterStoppedError))
+    return others is None
 
 
 def _end() -> NoReturn:
+    """Terminate the process by SIGTERM's default action."""
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     signal.raise_signal(signal.SIGTERM)
     os._exit(128 + signal.SIGTERM)  # the kernel does not kill a container's PID 1
