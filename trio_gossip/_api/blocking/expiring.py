@@ -8,7 +8,7 @@ from concurrent.futures import Future
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
-from trio_gossip._api.blocking.bridge import Call
+from trio_gossip._api.blocking.bridge import PendingCall
 from trio_gossip._api.blocking.reading import BlockingReading
 from trio_gossip._api.expiring import ExpiringMap, ExpiringView
 from trio_gossip._api.state import check_text
@@ -24,19 +24,20 @@ if TYPE_CHECKING:
 class _Changes(BlockingReading[StateChange]):
     """A reader that waits without a task, and without waking the member's thread."""
 
-    def _start(self) -> Call[None]:
+    def _start(self) -> PendingCall[None]:
         thread = self._thread
         inside = self._inside
         future: Future[None] = Future()
 
         def deliver() -> None:
+            # The iteration ends only when the watch is closed and its last change has been read.
             if self._pop_waiting() or not inside._closed:
                 future.set_result(None)
             else:
                 future.set_exception(StopAsyncIteration())
 
         def withdraw() -> None:
-            if inside._readers.pop(future, None):
+            if inside._readers.pop(future, None):  # otherwise `deliver` has completed the future
                 future.set_exception(ClusterStoppedError())
 
         def cancel() -> None:
@@ -44,9 +45,9 @@ class _Changes(BlockingReading[StateChange]):
 
         thread.check_running()
         inside._readers[future] = deliver  # before the check, so that no change is missed
-        if inside._unread or self._fetched or inside._closed:
+        if inside._unread or self._fetched or inside._closed:  # there is nothing to wait for
             thread.soon(inside._wake)
-        return Call(future, cancel)
+        return PendingCall(future, cancel)
 
 
 @named_in_errors("ExpiringMap")

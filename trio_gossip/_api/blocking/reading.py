@@ -18,7 +18,7 @@ from trio_gossip._util.real_clock import monotonic
 
 if TYPE_CHECKING:
     from trio_gossip._api.blocking.backends import Backend
-    from trio_gossip._api.blocking.bridge import Call
+    from trio_gossip._api.blocking.bridge import PendingCall
     from trio_gossip._api.blocking.thread import ClusterThread
     from trio_gossip._model.members import Member
 
@@ -43,7 +43,10 @@ class Proxy:
 class IteratorProxy(Proxy, Closing):
     """The base class of proxies that are iterators and context managers."""
 
-    _loop_began = math.inf
+    def __init__(self, thread: ClusterThread, inside: Any, backend: Backend) -> None:
+        super().__init__(thread, inside, backend)
+        self._loop_began = math.inf
+        """When a ``for`` loop began. A long loop does not keep an ending program alive."""
 
     def __iter__(self) -> Self:
         self._loop_began = monotonic()
@@ -64,7 +67,9 @@ class BlockingReading(IteratorProxy, Generic[Item]):
     def __init__(self, thread: ClusterThread, inside: Any, backend: Backend) -> None:
         super().__init__(thread, inside, backend)
         self._fetched: deque[Item] = deque()
+        """The items that the member's thread has handed over, for any thread to read."""
         self._fetching = 0
+        """The number of tasks that are waiting for an item, one for each waiting reader."""
 
     def _pop(self) -> Item | None:
         self._thread.check_process()
@@ -82,13 +87,16 @@ class BlockingReading(IteratorProxy, Generic[Item]):
             self._fetched.append(await self._inside.__anext__())
         finally:
             self._fetching -= 1
-        if not self._fetching:  # otherwise leave the rest to the other fetches
+        # If other readers are waiting, taking the whole burst here would leave them asleep.
+        if not self._fetching:
             self._pop_waiting()
 
-    def _start(self) -> Call[None]:
+    def _start(self) -> PendingCall[None]:
+        """Start a call that ends when there may be an item to pop."""
         return self._thread.start(self._fetch)
 
     def _pop_waiting(self) -> bool:
+        """Hand over a batch of the items that have arrived. Return whether there is any to read."""
         while self._inside._unread and len(self._fetched) < BATCH:
             self._fetched.append(self._inside._pop_buffered())
         return bool(self._fetched)
@@ -130,8 +138,10 @@ class BlockingEvents(BlockingReading[Event]):
     def _pop(self) -> Event | None:
         """Pop a fetched event, and report the progress to the member."""
         event = super()._pop()
-        if event is not None and self._inside._record_read():
-            self._thread.soon_if_running(self._pop_one)
+        if event is not None:
+            is_sender_waiting = self._inside._record_read()
+            if is_sender_waiting:
+                self._thread.soon_if_running(self._pop_one)
         return event
 
     def _pop_one(self) -> None:

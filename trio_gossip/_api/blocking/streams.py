@@ -109,6 +109,7 @@ class StreamsProxy(CallsProxy):
         return self._stream("stream_owner", key, name, payload, options)
 
     def _stream(self, *args: Any) -> Any:
+        """Return a stream's block. ``args`` are the method's name and then its own arguments."""
         if self._backend.is_async:
             return self._stream_in_task(*args)
         return self._open_stream(BlockingItems, *args)

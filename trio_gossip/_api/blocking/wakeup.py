@@ -17,13 +17,15 @@ R = TypeVar("R")
 class Wakeup(asyncio.Future[None]):
     """A future that a single task awaits. Cancellation works as for any other future."""
 
+    # One is made for each call and message, so there is no __init__ and the pair is a plain tuple.
     _waiter: tuple[Callable[[Any], object], Context] | None = None
+    """The callback that resumes the task, and the context in which it must run."""
 
     def add_done_callback(
         self, fn: Callable[[Any], object], /, *, context: Context | None = None
     ) -> None:
         """Keep the callback with which the task resumes, for :meth:`wake` or :meth:`cancel`."""
-        if context is None:
+        if context is None:  # a task always passes its context
             super().add_done_callback(fn)
         else:
             self._waiter = fn, context
@@ -32,16 +34,18 @@ class Wakeup(asyncio.Future[None]):
         """Cancel the future, and let the loop resume the task."""
         waiter, self._waiter = self._waiter, None
         if waiter is not None:
-            super().add_done_callback(waiter[0], context=waiter[1])
+            resume, context = waiter
+            super().add_done_callback(resume, context=context)
         return super().cancel(msg)
 
     def wake(self) -> None:
         """Run the task's next step now. Only a callback of its loop may call this, not a task."""
         waiter, self._waiter = self._waiter, None
         if waiter is not None:
+            resume, context = waiter
             self.set_result(None)
-            waiter[1].run(waiter[0], self)
-        else:
+            context.run(resume, self)
+        else:  # the task is not awaiting this yet, or has been cancelled
             finish(self)
 
 
@@ -62,14 +66,15 @@ class LoopResult(Generic[R]):
         wakeup: A future that is done when the outcome has reached the loop.
     """
 
-    _value: R
-    _error: BaseException | None = None
-    _is_set = False
-    _has_arrived = False
-
     def __init__(self, loop: asyncio.AbstractEventLoop, post: Post) -> None:
         self.wakeup = Wakeup(loop=loop)
         self._post = post
+        self._value: R  # set by `set_result`
+        self._error: BaseException | None = None
+        self._is_set = False
+        """Whether the member's thread has set the outcome."""
+        self._has_arrived = False
+        """Whether the loop has heard of the outcome, so that no further wake-up will come."""
 
     def done(self) -> bool:
         """Return whether the outcome is set."""
