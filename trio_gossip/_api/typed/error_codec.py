@@ -65,8 +65,8 @@ class ErrorCodec:
 
     def _collect_types(self, base: Any) -> None:
         """Make a codec for each annotation of a class and of its ``__init__``."""
-        scope = getattr(sys.modules.get(base.__module__), "__dict__", {})
-        local_scope: dict[str, Any] = dict(vars(base)) | scope
+        scope: dict[str, Any] = getattr(sys.modules.get(base.__module__), "__dict__", {})
+        local_scope: dict[str, Any] = dict(base.__dict__) | scope
         for annotated in (base.__init__, base):
             for name, text in _annotations(annotated).items():
                 default = self._defaults.get(name, getattr(base, name, ...))
