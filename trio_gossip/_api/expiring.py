@@ -8,7 +8,7 @@ import math
 from abc import ABC, abstractmethod
 from datetime import timedelta
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, overload
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, overload
 
 from trio_gossip._api.state import StateItem, check_text, check_value
 from trio_gossip._api.typed.shared import Changes, TypedShared, encode_item, key_name
@@ -31,7 +31,17 @@ The metrics show at most this many maps, those with the most records.
 """
 
 
+class MapUsage(NamedTuple):
+    """One map's live keys, its records including the deleted and expired, and their bytes."""
+
+    name: str
+    keys: int = 0
+    records: int = 0
+    size: int = 0
+
+
 def _seconds(ttl: object) -> float:
+    """Check a ttl that the program has passed, and return it in seconds."""
     seconds = ttl.total_seconds() if isinstance(ttl, timedelta) else ttl
     if isinstance(seconds, bool) or not isinstance(seconds, int | float):
         raise TypeError(f"ttl must be seconds or a timedelta, not {type(ttl).__name__}")
@@ -98,6 +108,7 @@ class ExpiringView(TypedShared[StateItem, Changes], ABC):
         return self._maps.time_left(self._name, name)
 
     def _check_read(self, what: str, text: str) -> None:
+        """Check the key or prefix of a read. The proxies also check that the member runs."""
         check_text(what, text)
 
     def _get(self, key: str) -> bytes | None:
@@ -110,7 +121,8 @@ class ExpiringView(TypedShared[StateItem, Changes], ABC):
 
     def _items(self, prefix: str) -> list[StateItem]:
         self._check_prefix(prefix)
-        return [StateItem(*each) for each in self._maps.items(self._name, prefix)]
+        items = self._maps.items(self._name, prefix)
+        return [StateItem(writer, key, value) for writer, key, value in items]
 
     def _delete(self, key: str) -> bool:
         check_text("key", key)
@@ -129,7 +141,13 @@ class ExpiringMap(ExpiringView[StateChanges]):
     Get one from :meth:`Cluster.expiring`. Only :meth:`flush` waits for the network.
     """
 
-    _pushes, _posted_at = 0, -1
+    def __init__(self, driver: Driver, name: str, ttl: float) -> None:
+        super().__init__(driver, name, ttl)
+        self._pushes_begun = 0
+        self._pushes_begun_at_post = -1
+        """The value of ``_pushes_begun`` when a push was last posted. As long as the two are equal,
+        that push is still in the mailbox.
+        """
 
     async def flush(self) -> None:
         """Wait until all live members can read what this member has written to its expiring maps.
@@ -147,12 +165,14 @@ class ExpiringMap(ExpiringView[StateChanges]):
 
     def _push_soon(self, soon: Callable[[Callable[[], None]], None]) -> None:
         """Have another thread's writes sent. A burst takes only one place in the mailbox."""
-        if (pushes := self._pushes) != self._posted_at:
+        begun = self._pushes_begun
+        if begun != self._pushes_begun_at_post:
             soon(self._push)
-            self._posted_at = pushes  # last, so that an interrupted write holds up no later one
+            # This comes last. If the post is interrupted, later writes must not rely on it.
+            self._pushes_begun_at_post = begun
 
     def _push(self) -> None:
-        self._pushes += 1  # first, so that a write which this push misses posts another
+        self._pushes_begun += 1  # first, so that a write which this push misses posts another
         self._maps.push()
 
     def _changes(self, prefix: str) -> StateChanges:
@@ -167,6 +187,7 @@ class ExpiringMixin:
 
     @cached_property
     def _opened(self) -> dict[str, ExpiringMap]:
+        """Return the maps that the program has opened, by name."""
         return {}
 
     def expiring(self, name: str, *, ttl: Duration) -> ExpiringMap:
@@ -197,11 +218,15 @@ class ExpiringMixin:
                 f"more than {MAPS_MAX} expiring maps: put what varies into the key, not the name"
             )
         self._driver.expiring.declare(name, ttl)
+        # Another thread may have opened the map meanwhile, and both must get the same one.
         return self._opened.setdefault(name, ExpiringMap(self._driver, name, ttl))
 
-    def _expiring_usage(self) -> tuple[list[tuple[str, int, int, int]], float]:
-        """Return each map's name, live keys, records and bytes, and how full all maps are."""
+    def _expiring_usage(self) -> tuple[list[MapUsage], float]:
+        """Return the usage of each map, with the most records first, and how full all maps are."""
         maps = self._driver.expiring
-        rows = {name: (name, 0, 0, 0) for name in tuple(self._opened)}
-        rows |= {name: (name, it.keys, it.records, it.bytes) for name, it in maps.usage().items()}
-        return sorted(rows.values(), key=lambda row: -row[2]), maps.fullness
+        opened = tuple(self._opened)  # a copy, because another thread may open a map
+        by_name = {name: MapUsage(name) for name in opened}
+        for name, usage in maps.usage().items():
+            by_name[name] = MapUsage(name, usage.keys, usage.records, usage.bytes)
+        largest_first = sorted(by_name.values(), key=lambda usage: -usage.records)
+        return largest_first, maps.fullness

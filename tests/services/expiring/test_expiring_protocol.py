@@ -10,7 +10,13 @@ import pytest
 from trio_gossip import LocalProtocolError
 from trio_gossip.codec import DecodeError
 from trio_gossip.services._expiring import replica as limits
-from trio_gossip.services._expiring.channels import COMPARE, Phase, Receiver, Report, Sender
+from trio_gossip.services._expiring.channels import (
+    COMPARE,
+    ComparisonPhase,
+    MemberReport,
+    Receiver,
+    Sender,
+)
 from trio_gossip.services._expiring.intake import COMPARE_SECONDS, Intake
 from trio_gossip.services._expiring.replica import EXPIRED_MAX, Replica, Usage
 from trio_gossip.services._expiring.rows import encode_row, value_of
@@ -22,14 +28,14 @@ class Peer:
     """A member with one map, whose clock is ``now`` seconds past a fixed date."""
 
     def __init__(self, name: str = "a", now: float = 0.0) -> None:
-        self.name, self.now, self.says = name, now, Report(0)
+        self.name, self.now, self.says = name, now, MemberReport(0)
         self.counted: list[str] = []
         self.replica = Replica(name, 1000 * SKEW, nullcontext(), self.counted.append)
 
     def wall_ms(self) -> float:
         return 1000 * (1.7e9 + self.now)
 
-    def report(self) -> Report:
+    def report(self) -> MemberReport:
         return self.says
 
     def push(self) -> None:
@@ -178,7 +184,7 @@ def test_a_mark_waits_for_a_comparison_that_began_after_the_offer() -> None:
     link.sender.offer()
     link.sender.mark(1)
     link.settle()
-    assert (link.sender.acked, link.receiver.phase) == (0, Phase.DUE)
+    assert (link.sender.acked, link.receiver.phase) == (0, ComparisonPhase.DUE)
     link.compare()
     assert (link.sender.acked, b.replica.rows) == (1, a.replica.rows)
 
@@ -186,7 +192,7 @@ def test_a_mark_waits_for_a_comparison_that_began_after_the_offer() -> None:
 def test_a_rejection_is_reported_until_it_is_repaired(monkeypatch: pytest.MonkeyPatch) -> None:
     (a := Peer()).set("k")
     link = Link(a, Peer("b"))
-    for room, report in ((0, Report.FULL), (1, Report(0))):
+    for room, report in ((0, MemberReport.FULL), (1, MemberReport(0))):
         monkeypatch.setattr(limits, "RECORDS_MAX", room)
         link.compare()
         link.sender.mark(1)
@@ -195,13 +201,14 @@ def test_a_rejection_is_reported_until_it_is_repaired(monkeypatch: pytest.Monkey
 
 
 @pytest.mark.parametrize(
-    ("says", "clock", "awaited"), [(0, 0, []), (Report.BEHIND, 0, ["silent"]), (0, 61, ["silent"])]
+    ("says", "clock", "awaited"),
+    [(0, 0, []), (MemberReport.BEHIND, 0, ["silent"]), (0, 61, ["silent"])],
 )
 def test_only_a_sound_peer_makes_up_for_a_silent_one(
     says: int, clock: int, awaited: list[str]
 ) -> None:
     a, me = Peer("a", clock), Peer("me")
-    a.says = Report(says)
+    a.says = MemberReport(says)
     intake, link = Intake(me.counted.append), Link(a, me)
     intake.receivers |= {"silent": Receiver(me, "silent"), "a": link.receiver}
     for now, names in ((0, ["a", "silent"]), (0.5, ["a", "silent"]), (1, ["silent"]), (2, awaited)):

@@ -11,8 +11,8 @@ from trio_gossip._runtime.expiring.hand_over import DrainExpiring
 from trio_gossip._runtime.expiring.mesh import Mesh
 from trio_gossip._runtime.readiness import Hold
 from trio_gossip._runtime.state.watch import StateChange
-from trio_gossip.services._expiring.channels import Report
-from trio_gossip.services._expiring.rows import HEAD, MAP_NAME_BYTES_MAX, value_of, writer_of
+from trio_gossip.services._expiring.channels import MemberReport
+from trio_gossip.services._expiring.rows import MAP_NAME_BYTES_MAX, deadline_of, value_of, writer_of
 from trio_gossip.services._state.records import is_key
 from trio_gossip.services._state.store import check_write
 
@@ -29,15 +29,19 @@ TTL_SECONDS_MAX: Final = 3650 * 86_400
 """Maximum ttl of an expiring map, which is ten years. A longer one raises an error."""
 
 
-def _list(
+def _live_items(
     rows: dict[str, bytes], name: str, prefix: str, now_ms: float
 ) -> list[tuple[str, str, bytes]]:
-    start = name + "\0" + prefix
-    return [
-        (writer_of(rows[slot]), slot[len(name) + 1 :], value)
-        for slot in sorted(each for each in rows if each.startswith(start))
-        if (value := value_of(rows[slot], now_ms)) is not None
-    ]
+    """Return the writer, key and value of a map's live keys that start with ``prefix``, by key."""
+    slot_prefix = name + "\0" + prefix
+    key_start = len(name) + 1
+    items: list[tuple[str, str, bytes]] = []
+    for slot in sorted(slot for slot in rows if slot.startswith(slot_prefix)):
+        row = rows[slot]
+        value = value_of(row, now_ms)
+        if value is not None:
+            items.append((writer_of(row), slot[key_start:], value))
+    return items
 
 
 class ExpiringMaps:
@@ -54,7 +58,8 @@ class ExpiringMaps:
         self._host = host
         self._wall = wall
         self._watchers = watchers
-        self.mesh = mesh = Mesh(host, wall, readiness, self._publish)
+        mesh = Mesh(host, wall, readiness, self._publish)
+        self.mesh = mesh
         self._replica = mesh.replica
         self._rows = mesh.replica.rows
         self.push = mesh.push
@@ -81,13 +86,15 @@ class ExpiringMaps:
 
     def time_left(self, name: str, key: str) -> float | None:
         """Return the seconds until a key expires, or None if it has no value."""
-        deadline: int = HEAD.unpack_from(self._rows.get(name + "\0" + key, bytes(HEAD.size)))[1]
-        left = deadline - self.mesh.wall_ms()
-        return left / 1000 if left > 0 else None
+        row = self._rows.get(name + "\0" + key)
+        deadline_ms = 0 if row is None else deadline_of(row)
+        left_ms = deadline_ms - self.mesh.wall_ms()
+        return left_ms / 1000 if left_ms > 0 else None
 
     def items(self, name: str, prefix: str) -> list[tuple[str, str, bytes]]:
         """Return the writer, key and value of the keys that start with ``prefix``, by key."""
-        return _list(self._rows.copy(), name, prefix, self.mesh.wall_ms())
+        rows = self._rows.copy()  # another thread may write meanwhile
+        return _live_items(rows, name, prefix, self.mesh.wall_ms())
 
     def usage(self) -> dict[str, Usage]:
         """Return the usage of each map that has records."""
@@ -113,7 +120,7 @@ class ExpiringMaps:
             raise ClusterStoppedError
         if self._host.engine.is_leaving:
             raise LocalProtocolError("this member has left the cluster")
-        if value is None and not is_key(key):
+        if value is None and not is_key(key):  # an invalid key cannot have been set
             return False
         check_write(key, value or b"")
         return self._replica.write(name + "\0" + key, value, ttl, map_ttl, self.mesh.wall_ms())
@@ -128,22 +135,29 @@ class ExpiringMaps:
     def changes(self, name: str, prefix: str) -> StateChanges:
         """Watch the keys of a map that start with ``prefix``."""
         self._host.own_thread.check()
-        # Later changes are relative to what watchers know, so the first values must be too.
+        # Later changes are relative to the shown rows, so the first values must come from those,
+        # once they are up to date. The lock keeps other threads from writing in between.
         with self._replica.lock:
             self._replica.collect(self.mesh.wall_ms())
             self.push()
             shown = self._replica.shown.copy()
         changes = self._watchers.add(name, prefix, ())
-        for writer, key, value in _list(shown, name, prefix, 0):
+        for writer, key, value in _live_items(shown, name, prefix, now_ms=0):
             changes.publish(("", key), StateChange(writer, key, value))
         return changes
 
     def _publish(self, changed: Changed) -> None:
-        for slot, (before, after) in changed.items() if self._watchers else ():
-            if (value := value_of(after, 0)) != value_of(before, 0):
-                name, _, key = slot.partition("\0")
-                change = StateChange(writer_of(after or before or b""), key, value)
-                self._watchers.deliver(name, ("", key), change)
+        """Tell the watchers of the changes of values. A renewal with the same value is none."""
+        if not self._watchers:
+            return
+        for slot, (before, after) in changed.items():
+            value = value_of(after, 0)
+            if value == value_of(before, 0):
+                continue
+            name, _, key = slot.partition("\0")
+            row = after or before  # an expiry or a deletion names the writer of the last value
+            assert row is not None
+            self._watchers.deliver(name, ("", key), StateChange(writer_of(row), key, value))
 
     async def flush(self) -> None:
         """Wait until each active peer that can hold the maps has the writes made so far.
@@ -153,20 +167,23 @@ class ExpiringMaps:
             LocalProtocolError: A peer has no room for them, or this member has left or stopped.
         """
         host = self._host
-        senders = self.mesh.senders.values()
+        senders = self.mesh.senders.values()  # a live view: a peer that fails drops out of it
         await host.check_running()
         mark = self.mesh.mark()
         await trio.lowlevel.checkpoint()
         while True:
+            # This comes first, because a member that is cut off has no peers left to wait for.
             if host.engine.is_isolated or Hold.REFUSED in self._readiness:
                 raise PeerUnreachableError("the writes are not confirmed: this member is cut off")
-            # A member that is still joining does not know all its peers.
-            if Hold.JOINING not in self._readiness and all(it.acked >= mark for it in senders):
+            knows_all_peers = Hold.JOINING not in self._readiness
+            if knows_all_peers and all(sender.acked >= mark for sender in senders):
                 break
             await host.check_running()
             if host.engine.is_leaving:
                 raise LocalProtocolError("this member has left the cluster")
             await self.mesh.progress.park()
-        for each in senders:
-            if Report.FULL in each.report:
-                raise LocalProtocolError(f"{each.peer} has no room for this member's expiring keys")
+        for sender in senders:
+            if MemberReport.FULL in sender.report:
+                raise LocalProtocolError(
+                    f"{sender.peer} has no room for this member's expiring keys"
+                )

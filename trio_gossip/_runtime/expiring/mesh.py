@@ -1,19 +1,20 @@
-"""The replication of expiring maps: connections to all peers, timers and readiness.
+"""The replication of expiring maps: the connections to all peers, and the timers.
 
 Nothing runs until this member holds a record, or meets a peer that does. From then on it holds all
 maps, whether or not its program uses them, and says so in its entry of the membership table. So a
-new member learns with its join that it has keys to wait for.
+new member learns with its join that it has keys to wait for; see ``key_wait.py``.
 """
 
 from __future__ import annotations
 
 import math
 import threading
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
 from trio_gossip._model.events import MemberFailed, MemberJoined
+from trio_gossip._runtime.expiring.key_wait import KeyWait, remark_on_peers
 from trio_gossip._runtime.host import Feature
 from trio_gossip._runtime.pump import Pump
 from trio_gossip._runtime.readiness import Hold
@@ -23,12 +24,10 @@ from trio_gossip.codec._services import (
     EXPIRING_SERVICE,
     supports,
 )
-from trio_gossip.engine.outputs import Remark
-from trio_gossip.services._expiring.channels import Receiver, Report, Sender, take_batch
+from trio_gossip.services._expiring.channels import MemberReport, Receiver, Sender, take_batch
 from trio_gossip.services._expiring.intake import Intake
 from trio_gossip.services._expiring.replica import Changed, Replica
 from trio_gossip.services._state.catch_up import PATIENCE_SECONDS, STALL_SECONDS
-from trio_gossip.services._state.lineage import list_keys
 from trio_gossip.services._state.store import ignore
 
 if TYPE_CHECKING:
@@ -49,8 +48,21 @@ REDIAL_SECONDS: Final = (0.01, 1.0)
 """The first and the longest pause before a connection for expiring maps is opened again."""
 
 
+class _Dialler(NamedTuple):
+    """The task that keeps a connection to one process of a peer."""
+
+    member: Member
+    scope: trio.CancelScope
+
+
 class Mesh(Feature):
     """The feature that keeps a member's replica in step with those of its peers.
+
+    Args:
+        host: The driver.
+        wall: Returns the wall time in seconds.
+        readiness: Takes the hold of a member that lacks keys.
+        changed: Called with the changes that watchers have to learn of.
 
     Attributes:
         senders: The connection to each active peer that can hold the maps, open or not.
@@ -77,34 +89,41 @@ class Mesh(Feature):
         self.senders: dict[str, Sender] = {}
         self.progress = trio.lowlevel.ParkingLot()
         self.incapable: set[str] = set()
-        self.is_stored: Callable[[], bool] = bool
+        self.is_stored: Callable[[], bool] = lambda: False
         self._intake = Intake(host.bump)
-        self._dialled: dict[str, tuple[Member, trio.CancelScope]] = {}
-        self._is_used = False
-        self._marks = 0
-        self._late_mark = 0
-        self._late_until = -math.inf
-        self._missed: set[str] = set()
-        """The peers that failed while this member was waiting for the keys."""
-        self._eldest = math.inf
-        self._behind_at = math.inf
-        self._due_ms = math.inf
+        self._key_wait = KeyWait(host, readiness, self._intake)
+        self._diallers: dict[str, _Dialler] = {}
+        self._is_started = False
+        self._last_mark = 0
+        self._late_store_mark = 0
+        """The mark that confirms the rows of a store that was read late."""
+        self._late_store_until = -math.inf
+        """When this member stops waiting for that confirmation."""
         self._sleep = trio.CancelScope()
+        """The pause of :meth:`_run`. Cancelling it starts the next step at once."""
+        self._planned_expiry_ms = math.inf
+        """The replica's next timer, as it was when that pause began."""
 
     def wall_ms(self) -> float:
         """Return the wall time in milliseconds."""
         return 1000.0 * self._wall()
 
-    def report(self) -> Report:
+    def report(self) -> MemberReport:
         """Return what this member says about itself."""
-        holds = self._readiness
-        behind = Report.BEHIND * (Hold.EXPIRING in holds or Hold.JOINING in holds)
-        leaving = Report.LEAVING * (Hold.LEAVING in holds)
-        return Report(behind | leaving | Report.STORED * self.is_stored())
+        report = MemberReport(0)
+        # A member that is joining does not know yet whether there are keys to fetch.
+        if self._key_wait.is_waiting or Hold.JOINING in self._readiness:
+            report |= MemberReport.BEHIND
+        if Hold.LEAVING in self._readiness:
+            report |= MemberReport.LEAVING
+        if self.is_stored():
+            report |= MemberReport.STORED
+        return report
 
     def wrong_clocks(self) -> list[str]:
         """Return the peers whose clocks differ from this member's. Any thread may call this."""
-        return sorted(name for name, it in self._intake.receivers.copy().items() if it.is_skewed)
+        receivers = self._intake.receivers.copy()
+        return sorted(name for name, receiver in receivers.items() if receiver.is_skewed)
 
     def push(self) -> None:
         """Send the new local writes, and pass all changes on to the watchers."""
@@ -116,17 +135,17 @@ class Mesh(Feature):
                 for sender in self.senders.values():
                     sender.push(batch)
         self._changed(changed)
-        if self.replica.due_ms < self._due_ms:
+        if self.replica.due_ms < self._planned_expiry_ms:
             self._sleep.cancel()
 
     def mark(self) -> int:
         """Return a number that each peer acknowledges once it has the writes made so far."""
         self.push()
         self._check_peers()
-        self._marks += 1
+        self._last_mark += 1
         for sender in self.senders.values():
-            sender.mark(self._marks)
-        return self._marks
+            sender.mark(self._last_mark)
+        return self._last_mark
 
     def offer(self) -> int:
         """Return a number that each peer acknowledges once it has all records of this member."""
@@ -138,24 +157,28 @@ class Mesh(Feature):
         """Handle rows from the store. If it is read late, peers may be waiting for them."""
         self.start()
         if Hold.STORE in self._readiness:
-            self._late_mark, self._late_until = self.offer(), trio.current_time() + PATIENCE_SECONDS
+            self._late_store_mark = self.offer()
+            self._late_store_until = trio.current_time() + PATIENCE_SECONDS
 
     def is_passing_on(self) -> bool:
         """Return whether a peer still lacks the rows of a store that has just been read late."""
-        is_recent = self._host.engine.time < self._late_until
-        return is_recent and any(each.acked < self._late_mark for each in self.senders.values())
+        if self._host.engine.time >= self._late_store_until:
+            return False
+        return any(sender.acked < self._late_store_mark for sender in self.senders.values())
 
-    # -- timers and readiness -------------------------------------------------------------
+    # -- timers ---------------------------------------------------------------------------
 
     def start(self) -> None:
         """Start to replicate, unless that has happened."""
-        if not (self._is_used or self._host.stopped):
-            self._is_used = True
-            self._host.nursery.start_soon(self._run)
-            for member in self._host.engine.members():
-                self._follow(member.name)
+        if self._is_started or self._host.stopped:
+            return
+        self._is_started = True
+        self._host.nursery.start_soon(self._run)
+        for member in self._host.engine.members():
+            self._follow(member.name)
 
     async def _run(self) -> None:
+        """Announce that this member holds keys, and then expire keys and start comparisons."""
         host = self._host
         replica = self.replica
         host.turn(host.engine.add_capability, EXPIRING_IN_USE)
@@ -163,126 +186,140 @@ class Mesh(Feature):
             replica.collect(self.wall_ms())
             self.push()
             self._check_peers()
-            self._due_ms = replica.due_ms
-            left = (self._due_ms - self.wall_ms()) / 1000
-            seconds = max(left, TICK_SECONDS) if left > 0 else STEP_SECONDS
-            with trio.move_on_at(trio.current_time() + seconds) as self._sleep:
-                self.advance()
+            self._planned_expiry_ms = replica.due_ms
+            until_expiry = (self._planned_expiry_ms - self.wall_ms()) / 1000
+            # If an expiry is due already, there were more than one step could handle.
+            pause = max(until_expiry, TICK_SECONDS) if until_expiry > 0 else STEP_SECONDS
+            with trio.move_on_at(trio.current_time() + pause) as self._sleep:
+                self.advance()  # inside the scope, whose deadline it may move forward
                 await trio.sleep_forever()
 
     def _check_peers(self) -> None:
+        """Warn of the peers that cannot hold the maps, and of wrong clocks."""
         for name in sorted(self.incapable):  # no event tells of capabilities that arrive late
             self._follow(name)
         if self.incapable:
             text = "these members cannot hold expiring keys until they are upgraded to 0.7"
-            self._remark("expiring peers", text, sorted(self.incapable))
+            remark_on_peers(self._host, "expiring peers", text, sorted(self.incapable))
         if names := self.wrong_clocks():
             text = "keys expire at the wrong time, because this host's clock differs from that of"
-            self._remark("expiring clocks", text, names)
-
-    def _remark(self, topic: str, text: str, names: list[str]) -> None:
-        self._host.remark(Remark(topic, f"{text}: {list_keys(names)}"))
+            remark_on_peers(self._host, "expiring clocks", text, names)
 
     def advance(self) -> None:
         """Start the next comparison, and end the wait for the keys if they have arrived."""
         now = trio.current_time()
         deadline = self._intake.advance(now)
-        if Hold.EXPIRING in self._readiness:
-            deadline = min(deadline, now + STALL_SECONDS)
-            if not (awaited := self._intake.awaited(self.senders, now)):
-                self._end_wait()
-            elif now >= self._behind_at + PATIENCE_SECONDS:
-                text = "not ready until these members have connected and sent the expiring keys"
-                self._remark("expiring wait", text, awaited)
+        if self._key_wait.is_waiting:
+            deadline = min(deadline, now + STALL_SECONDS)  # no event tells that a peer is silent
+            self._key_wait.check(self.senders, now)
         self._sleep.deadline = min(self._sleep.deadline, deadline)
         self.progress.unpark_all()
 
-    def _end_wait(self) -> None:
-        if self._intake.is_supplied:
-            self._missed.clear()
-        elif self._missed:  # they may be gone for good, and then waiting would never end
-            text = "continuing without all expiring keys, because these members have failed"
-            self._remark("expiring missed", text, sorted(self._missed))
-        self._readiness.set(Hold.EXPIRING, None)
+    # -- reasons to wait for the keys -----------------------------------------------------
 
     @property
     def _is_starting(self) -> bool:
+        """Return whether this member is unready anyway, so that a wait interrupts no service."""
         return any(hold in self._readiness for hold in (Hold.JOINING, Hold.STORE, Hold.STATE))
 
     def _fall_behind(self) -> None:
-        self._behind_at = trio.current_time()
-        self._intake.doubt()  # the peers that have delivered may lack the same keys
-        self._readiness.set(Hold.EXPIRING, "this member is fetching the expiring keys")
+        self._key_wait.begin(trio.current_time())
         self.start()
         self._sleep.cancel()
 
     async def wait_caught_up(self) -> None:
         """Wait until this member has the keys of its peers, or has stopped."""
-        while Hold.EXPIRING in self._readiness and not self._host.stopped:
+        while self._key_wait.is_waiting and not self._host.stopped:
             await self.progress.park()
 
     def member_changed(self, event: MemberEvent) -> None:
         """Wait for the keys of a cluster that this member is new to, and follow its peers."""
         member = event.member
-        me = self._host.engine.local
-        if supports(member, EXPIRING_IN_USE) and member.is_active and member.name != me.name:
-            # A member that serves requests must not stop for each newcomer.
-            is_news = not self._is_used or member.life < min(self._eldest, me.life)
-            is_news |= member.name in self._missed
-            self._missed.discard(member.name)
-            self._eldest = min(self._eldest, member.life)
-            if self._is_starting or (is_news and isinstance(event, MemberJoined)):
+        is_active_peer = member.is_active and member.name != self._host.engine.local.name
+        if is_active_peer and supports(member, EXPIRING_IN_USE):
+            must_wait = self._must_wait_for(event)
+            self._key_wait.record_holder(member)
+            if must_wait:
                 self._fall_behind()
-        elif isinstance(event, MemberFailed) and Hold.EXPIRING in self._readiness:
-            self._missed.add(member.name)
-        if self._is_used:
+        elif isinstance(event, MemberFailed):
+            self._key_wait.record_failure(member.name)
+        if self._is_started:
             self._follow(member.name)
             self._sleep.cancel()
 
+    def _must_wait_for(self, event: MemberEvent) -> bool:
+        """Return whether to be unready until the member of an event, which has keys, has sent them.
+
+        A member that serves requests must not stop for each newcomer, so it needs a reason.
+        """
+        if self._is_starting:
+            return True
+        if not isinstance(event, MemberJoined):
+            return False  # a known peer has begun to use the maps, and its keys are on their way
+        if not self._is_started:
+            return True  # this is the first holder that this member meets
+        return self._key_wait.may_have_unseen_keys(event.member)
+
     def contact_changed(self) -> None:
         """Fetch what was written while this member was isolated."""
-        self.progress.unpark_all()
-        if self._is_used and not self._host.engine.is_isolated:
+        self.progress.unpark_all()  # a flush fails as soon as this member is isolated
+        if self._is_started and not self._host.engine.is_isolated:
             self._fall_behind()
 
     def wake(self) -> None:
         """Wake the waiting calls."""
         self.progress.unpark_all()
 
-    end = wake
+    def end(self) -> None:
+        """Wake the waiting calls, so that they notice that the member has stopped."""
+        self.wake()
 
     # -- connections ----------------------------------------------------------------------
 
+    def _active_peer(self, name: str) -> Member | None:
+        member = self._host.engine.member(name)
+        if member is None or not member.is_active or name == self._host.config.name:
+            return None
+        return member
+
     def _follow(self, name: str) -> None:
         """Keep a connection to the current process of a peer, for as long as it is active."""
-        host = self._host
-        member = self._host.engine.member(name)
-        member = member if member and member.is_active and name != host.config.name else None
+        member = self._active_peer(name)
         self.incapable.discard(name)
-        if name in self._dialled:
-            known, scope = self._dialled[name]
-            if member and (member.life, member.address) == (known.life, known.address):
+        if name in self._diallers:
+            dialled = self._diallers[name].member
+            if member and member.life == dialled.life and member.address == dialled.address:
                 return
-            scope.cancel()
-            del self._dialled[name]
-            self.senders.pop(name).close()
-            if receiver := self._intake.receivers.pop(name, None):
-                receiver.close()
-            self._intake.doubt()  # its last writes may have reached only some members
-        if member and not supports(member, EXPIRING_CAPABILITY):
+            self._disconnect(name)  # that process has gone, or has moved
+
+        if member is None:
+            return
+        if not supports(member, EXPIRING_CAPABILITY):
             self.incapable.add(name)
-        elif member and not host.stopped:
-            self._dialled[name] = member, (scope := trio.CancelScope())
-            host.nursery.start_soon(self._dial, member, self._new_sender(name), scope)
+        elif not self._host.stopped:
+            scope = trio.CancelScope()
+            self._diallers[name] = _Dialler(member, scope)
+            self._host.nursery.start_soon(self._dial, member, self._new_sender(name), scope)
+
+    def _disconnect(self, name: str) -> None:
+        """Close the connections to and from a peer."""
+        self._diallers.pop(name).scope.cancel()
+        self.senders.pop(name).close()
+        if receiver := self._intake.receivers.pop(name, None):
+            receiver.close()
+        self._intake.doubt()  # its last writes may have reached only some members
 
     def _new_sender(self, name: str) -> Sender:
-        sender = self.senders[name] = Sender(self, name)
-        sender.mark(self._marks)
+        sender = Sender(self, name)
+        self.senders[name] = sender
+        sender.mark(self._last_mark)  # a flush that is under way waits for this connection too
         return sender
 
     async def _dial(self, member: Member, sender: Sender, scope: trio.CancelScope) -> None:
+        """Run the connection to a peer, and open it again whenever it ends, until cancelled."""
         host = self._host
-        (pause, longest) = REDIAL_SECONDS
+        first_pause, longest_pause = REDIAL_SECONDS
+        pause = first_pause
         with scope:
             while True:
                 pump = Pump(sender)
@@ -292,28 +329,32 @@ class Mesh(Feature):
                     await pump.dial(host, member, EXPIRING_SERVICE, ignore, seconds=seconds)
                 if scope.cancel_called:  # the name may belong to a new process by now
                     return
-                pause = REDIAL_SECONDS[0] if sender.acked >= 0 else min(2 * pause, longest)
+                was_accepted = sender.acked >= 0
+                pause = first_pause if was_accepted else min(2 * pause, longest_pause)
                 sender = self._new_sender(member.name)
                 await trio.sleep(pause)
 
     async def serve(self, source: str, stream: trio.abc.Stream) -> None:
         """Receive a peer's keys on a stream that it has opened."""
-        if self._is_starting and not self._is_used:
-            self._fall_behind()
+        if self._is_starting and not self._is_started:
+            self._fall_behind()  # the stream has arrived before the news that this peer has keys
         self.start()
+
         receivers = self._intake.receivers
         receiver = Receiver(self, source)
-        if source in receivers:
+        if source in receivers:  # the peer has given up its earlier connection
             receivers[source].close()
-        receivers[source], pump = receiver, Pump(receiver)
+        pump = Pump(receiver)
+        receivers[source] = receiver
         receiver.on_close = pump.scope.cancel
         receiver.acknowledge()
         self.advance()
         with pump.scope:
             await pump.run(stream, b"", self._host.config.floor_stalled)
+
         receiver.close()
         if receiver.is_comparing:
             self._host.bump("expiring_comparison_failed")
-        if receivers.get(source) is receiver:
+        if receivers.get(source) is receiver:  # a newer connection may have taken its place
             del receivers[source]
         self.advance()

@@ -2,7 +2,10 @@
 
 The sender pushes its own writes, and nobody forwards them. Comparisons repair all else: the
 receiver sends its digests, and gets the buckets that differ. Each connection needs one comparison,
-so a broken connection needs no log. ``docs/wire_services.rst`` has the format.
+so a broken connection needs no log of missed writes.
+
+To learn that its writes have arrived, the sender sends a numbered *mark* after them, which the
+receiver acknowledges. ``docs/wire_services.rst`` has the format.
 """
 
 from __future__ import annotations
@@ -21,22 +24,33 @@ if TYPE_CHECKING:
 
     from trio_gossip.services._expiring.replica import Replica
 
-WRITES, COMPARE, CHUNK, NEXT, DONE, MARK, ACK, OFFER = range(1, 9)
+# The kinds of messages. The numbers are used on the wire.
+WRITES: Final = 1  # from the sender: rows that it has written
+COMPARE: Final = 2  # from the receiver: its digests, which start a comparison
+CHUNK: Final = 3  # from the sender: some rows of the buckets that differ
+NEXT: Final = 4  # from the receiver: asks for the next chunk
+DONE: Final = 5  # from the sender: ends the comparison
+MARK: Final = 6  # from the sender: asks for an acknowledgement
+ACK: Final = 7  # from the receiver: acknowledges a mark, or accepts the connection
+OFFER: Final = 8  # from the sender: asks for a comparison
 
 _SUMS: Final = Struct(f">{BUCKETS}Q")
 
 
-class Report(IntFlag):
+class MemberReport(IntFlag):
     """What a member says about itself. The values are used on the wire."""
 
     BEHIND = 1
+    """It may lack keys."""
     LEAVING = 2
     STORED = 4
+    """It has a working store."""
     FULL = 8
+    """It had no room for a row that the recipient of the report has written."""
 
 
-class Phase(Enum):
-    """How far a comparison is."""
+class ComparisonPhase(Enum):
+    """The state of a connection's latest comparison."""
 
     DUE = auto()
     RUNNING = auto()
@@ -54,7 +68,7 @@ class Local(Protocol):
         """Return the wall time in milliseconds."""
         ...
 
-    def report(self) -> Report:
+    def report(self) -> MemberReport:
         """Return what the member says about itself."""
         ...
 
@@ -78,25 +92,31 @@ def take_batch(rows: Iterator[bytes]) -> bytes:
 
 
 class _End(TopicChannel):
-    """One end, with the peer's latest report, and whether its clock was wrong then."""
+    """One end of a connection.
 
-    report = Report.BEHIND
-    is_skewed = False
-    chunks: int = 0
-    """The number of steps that comparisons have made."""
+    Attributes:
+        peer: The name of the member at the other end.
+        report: The peer's latest report. Until the first one, it counts as behind.
+        is_skewed: Whether the two clocks differed by more than is allowed, at that report.
+        chunks: The number of chunks that comparisons have moved, which shows their progress.
+    """
 
     def __init__(self, local: Local, peer: str) -> None:
-        super().__init__(0)
+        super().__init__(life=0)
         self._local = local
         self.peer = peer
+        self.report = MemberReport.BEHIND
+        self.is_skewed = False
+        self.chunks = 0
 
     def _send(self, kind: int, number: int = 0, body: bytes = b"") -> None:
+        """Send a message that is stamped with the wall time."""
         self.queue(kind, number, int(self._local.wall_ms()), body)
         self.wake()
 
-    def _hear(self, wall_ms: int, body: bytes) -> None:
-        self.report = Report(int.from_bytes(body[:1]))
-        self.is_skewed = abs(wall_ms - self._local.wall_ms()) > self._local.replica.skew_ms
+    def _on_report(self, peer_wall_ms: int, body: bytes) -> None:
+        self.report = MemberReport(int.from_bytes(body[:1]))
+        self.is_skewed = abs(peer_wall_ms - self._local.wall_ms()) > self._local.replica.skew_ms
         self._local.advance()
 
 
@@ -104,89 +124,116 @@ class Sender(_End):
     """The end that has dialled.
 
     Attributes:
-        acked: The highest mark before which the peer has all writes, or -1 until it has accepted.
+        acked: The highest mark that the peer has acknowledged. It is -1 until the peer accepts the
+            connection, which it does by acknowledging 0.
     """
 
-    acked = -1
-    _mark = 0
-    _phase = Phase.DUE
-    """That of the comparison for which marks wait."""
-    _rows: Iterator[bytes] = iter(())
-    _began_as = Report.BEHIND
+    def __init__(self, local: Local, peer: str) -> None:
+        super().__init__(local, peer)
+        self.acked = -1
+        self._latest_mark = 0
+        self._phase = ComparisonPhase.DUE
+        """The phase of the first comparison, or of the one that :meth:`offer` has asked for. Marks
+        are held back until it is done, because the peer may lack earlier rows until then.
+        """
+        self._unsent_rows: Iterator[bytes] = iter(())
+        """The rest of the running comparison."""
+        self._report_at_start = MemberReport.BEHIND
 
     def push(self, batch: bytes) -> None:
-        """Send writes. The first comparison covers those from before the peer has accepted."""
+        """Send writes, once the peer has accepted. The first comparison covers earlier ones."""
         if self.acked >= 0:
             self.queue(WRITES, 0, 0, batch)
             self.wake()
 
     def offer(self) -> None:
         """Ask for a new comparison, so that later marks cover the rows of other writers too."""
-        if self._phase is not Phase.DUE:
-            self._phase = Phase.DUE
+        # A running comparison does not count: it may have passed a new row's bucket.
+        if self._phase is not ComparisonPhase.DUE:
+            self._phase = ComparisonPhase.DUE
             self._send(OFFER)
 
     def mark(self, number: int) -> None:
         """Have the peer acknowledge ``number`` once it has all that was written so far."""
-        self._mark = number
-        if self._phase is Phase.DONE:
+        self._latest_mark = number
+        if self._phase is ComparisonPhase.DONE:
             self._send(MARK, number)
 
     def on_record(self, kind: int, number: int, stamp: int, body: bytes) -> None:
         """Handle a message of the receiver."""
         if kind == ACK:
             self.acked = number
-            self._hear(stamp, body)
+            self._on_report(stamp, body)
         elif kind == COMPARE:
-            if len(body) != _SUMS.size:
-                raise DecodeError("field")
-            self._rows = self._local.replica.differing(_SUMS.unpack(body), stamp)
-            self._began_as = self._local.report()  # what arrives from now on may not be passed on
-            if self._phase is Phase.DUE:
-                self._phase = Phase.RUNNING
-            self._send_chunk()
+            self._start_comparison(body, cut_ms=stamp)
         elif kind == NEXT:
             self._send_chunk()
 
+    def _start_comparison(self, packed_sums: bytes, cut_ms: int) -> None:
+        if len(packed_sums) != _SUMS.size:
+            raise DecodeError("field")
+        self._unsent_rows = self._local.replica.differing(_SUMS.unpack(packed_sums), cut_ms)
+        # This comparison may miss the rows that arrive here from now on. So if this member is
+        # behind now, it must say so at the end, even if it has caught up by then.
+        self._report_at_start = self._local.report()
+        if self._phase is ComparisonPhase.DUE:  # a routine comparison holds no marks back
+            self._phase = ComparisonPhase.RUNNING
+        self._send_chunk()
+
     def _send_chunk(self) -> None:
-        if batch := take_batch(self._rows):
+        """Send the next rows of the comparison, or end it."""
+        if batch := take_batch(self._unsent_rows):
             self._send(CHUNK, 0, batch)
             self.chunks += 1
             self._local.advance()
             return
-        self._send(DONE, 0, bytes([self._began_as]))
-        if self._phase is Phase.RUNNING:
-            self._phase = Phase.DONE
-            self.mark(self._mark)
+        self._send(DONE, 0, bytes([self._report_at_start]))
+        if self._phase is ComparisonPhase.RUNNING:  # after an offer, marks wait for the next one
+            self._phase = ComparisonPhase.DONE
+            self.mark(self._latest_mark)
 
 
 class Receiver(_End):
-    """The end that has accepted."""
+    """The end that has accepted.
 
-    phase = Phase.DUE
-    _comparisons = _complete = 0
-    _rejected_in = -1
+    Attributes:
+        phase: The state of the latest comparison. A new connection needs one.
+    """
+
+    def __init__(self, local: Local, peer: str) -> None:
+        super().__init__(local, peer)
+        self.phase = ComparisonPhase.DUE
+        # Comparisons are numbered from 1.
+        self._last_started = 0
+        self._last_completed = 0
+        self._last_started_at_rejection = -1
+        """The value of ``_last_started`` when a write of the peer last found no room, or -1."""
 
     def acknowledge(self, mark: int = 0) -> None:
         """Acknowledge a mark. The first acknowledgement accepts the connection."""
+        report = self._local.report()
         # Only a whole comparison that began after a rejection can have made up for it.
-        full = Report.FULL * (self._rejected_in >= self._complete)
-        self._send(ACK, mark, bytes([self._local.report() | full]))
+        if self._last_completed <= self._last_started_at_rejection:
+            report |= MemberReport.FULL
+        self._send(ACK, mark, bytes([report]))
 
     def doubt(self) -> None:
         """Make a further comparison due."""
-        self.phase = Phase.OUTDATED if self.is_comparing else Phase.DUE
+        self.phase = ComparisonPhase.OUTDATED if self.is_comparing else ComparisonPhase.DUE
 
     @property
     def is_comparing(self) -> bool:
         """Return whether a comparison is running."""
-        return self.phase in (Phase.RUNNING, Phase.OUTDATED)
+        return self.phase in (ComparisonPhase.RUNNING, ComparisonPhase.OUTDATED)
 
     def compare(self) -> None:
-        """Start a comparison. Both ends leave out the same old rows, whatever their clocks say."""
-        self.phase, cut_ms = Phase.RUNNING, int(self._local.wall_ms())
-        self._comparisons += 1
-        self.queue(COMPARE, 0, cut_ms, _SUMS.pack(*self._local.replica.sums(cut_ms)))
+        """Start a comparison."""
+        # The sender uses this cut too, so both leave out the same rows, whatever their clocks say.
+        cut_ms = int(self._local.wall_ms())
+        self.phase = ComparisonPhase.RUNNING
+        self._last_started += 1
+        sums = self._local.replica.sums(cut_ms)
+        self.queue(COMPARE, 0, cut_ms, _SUMS.pack(*sums))
         self.wake()
 
     def on_record(self, kind: int, number: int, stamp: int, body: bytes) -> None:
@@ -199,9 +246,12 @@ class Receiver(_End):
             self.chunks += 1
             self._local.advance()
         elif kind == DONE:
-            self.phase = Phase.DONE if self.phase is Phase.RUNNING else Phase.DUE
-            self._complete = self._comparisons
-            self._hear(stamp, body)
+            if self.phase is ComparisonPhase.RUNNING:
+                self.phase = ComparisonPhase.DONE
+            else:  # a doubt has come up since it began
+                self.phase = ComparisonPhase.DUE
+            self._last_completed = self._last_started
+            self._on_report(stamp, body)
         elif kind == OFFER:
             self.doubt()
             self._local.advance()
@@ -211,6 +261,7 @@ class Receiver(_End):
     def _merge(self, batch: bytes) -> None:
         local = self._local
         rejected = local.replica.merge_untrusted(unpack_batch(batch), local.wall_ms())
+        # The peer's flush is about its own writes, so the rows of other writers do not fail it.
         if self.peer in map(writer_of, rejected):
-            self._rejected_in = self._comparisons
+            self._last_started_at_rejection = self._last_started
         local.push()

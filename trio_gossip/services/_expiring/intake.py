@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Final
 
-from trio_gossip.services._expiring.channels import Phase, Report
+from trio_gossip.services._expiring.channels import ComparisonPhase, MemberReport
 from trio_gossip.services._state.catch_up import STALL_SECONDS
 
 if TYPE_CHECKING:
@@ -25,54 +25,87 @@ class Intake:
     """
 
     def __init__(self, bump: Callable[[str], None]) -> None:
-        self.bump = bump
+        self._bump = bump
         self.receivers: dict[str, Receiver] = {}
         self._current: Receiver | None = None
-        self._chunks = 0
+        """The connection whose comparison was started last."""
+        self._seen_chunks = 0
         self._progress_at = -math.inf
+        """When that comparison began, or was last seen to have received a chunk."""
 
     def doubt(self) -> None:
         """Compare with all peers again."""
-        for each in self.receivers.values():
-            each.doubt()
+        for receiver in self.receivers.values():
+            receiver.doubt()
 
     def advance(self, now: float) -> float:
         """Start a comparison if one is due, and return the time at which to call again."""
-        receivers = self.receivers
         current = self._current
-        if current and current.is_comparing and not current.is_closed:
-            if current.chunks != self._chunks:
-                self._chunks = current.chunks
-                self._progress_at = now
-            if now < self._progress_at + STALL_SECONDS:
-                return self._progress_at + STALL_SECONDS
-        due = [each for each in receivers.values() if each.phase is Phase.DUE]
-        if not due and now < self._progress_at + COMPARE_SECONDS:
-            return self._progress_at + COMPARE_SECONDS
-        due = due or [each for each in receivers.values() if each.phase is Phase.DONE]
-        if not due:
+        if current is not None and current.is_comparing and not current.is_closed:
+            self._note_progress(current, now)
+            # A comparison holds up the others only until it stalls: its peer may be paused.
+            stalls_at = self._progress_at + STALL_SECONDS
+            if now < stalls_at:
+                return stalls_at
+
+        receiver = self._least_recent(ComparisonPhase.DUE)
+        if receiver is None:
+            # No peer is in doubt, so only the routine comparison is left.
+            routine_at = self._progress_at + COMPARE_SECONDS
+            if now < routine_at:
+                return routine_at
+            receiver = self._least_recent(ComparisonPhase.DONE)
+        if receiver is None:
             return now + COMPARE_SECONDS
-        self._current = receivers[due[0].peer] = receivers.pop(due[0].peer)
-        self._chunks = self._current.chunks
-        self._progress_at = now
-        self.bump("expiring_comparisons")
-        self._current.compare()
+
+        self._start(receiver, now)
         return now + STALL_SECONDS
 
-    def _done(self) -> dict[str, Receiver]:
-        return {name: it for name, it in self.receivers.items() if it.phase is Phase.DONE}
+    def _note_progress(self, current: Receiver, now: float) -> None:
+        if current.chunks != self._seen_chunks:
+            self._seen_chunks = current.chunks
+            self._progress_at = now
+
+    def _least_recent(self, phase: ComparisonPhase) -> Receiver | None:
+        """Return the connection in a phase that was compared longest ago, if there is one."""
+        for receiver in self.receivers.values():
+            if receiver.phase is phase:
+                return receiver
+        return None
+
+    def _start(self, receiver: Receiver, now: float) -> None:
+        self.receivers[receiver.peer] = self.receivers.pop(receiver.peer)  # to the back of the line
+        self._current = receiver
+        self._seen_chunks = receiver.chunks
+        self._progress_at = now
+        self._bump("expiring_comparisons")
+        receiver.compare()
+
+    def _compared(self) -> dict[str, Receiver]:
+        """Return the connections whose peers have sent their keys, and are not in doubt."""
+        return {
+            name: receiver
+            for name, receiver in self.receivers.items()
+            if receiver.phase is ComparisonPhase.DONE
+        }
 
     @property
     def is_supplied(self) -> bool:
-        """Return whether a peer that is not behind, and whose clock agrees, has sent its keys."""
-        return any(not (it.is_skewed or Report.BEHIND in it.report) for it in self._done().values())
+        """Return whether a peer that should have all keys has sent them.
+
+        A peer with a wrong clock does not count, because it may have erased keys early.
+        """
+        return any(
+            not receiver.is_skewed and MemberReport.BEHIND not in receiver.report
+            for receiver in self._compared().values()
+        )
 
     def awaited(self, peers: Iterable[str], now: float) -> list[str]:
-        """Return the peers for which a member that is behind must wait.
+        """Return the peers for which a member that is behind must still wait.
 
-        Any of them may have a write that is still on its way. Silent ones are passed over only if
-        the member is supplied.
+        It waits for all of them, because each may have a write that has reached nobody else yet.
+        Once the comparisons have stalled, a member that is supplied passes over the silent peers.
         """
         if self.is_supplied and now >= self._progress_at + STALL_SECONDS:
             return []
-        return sorted(set(peers).difference(self._done()))
+        return sorted(set(peers).difference(self._compared()))

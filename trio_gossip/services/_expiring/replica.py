@@ -2,6 +2,12 @@
 
 Expiry writes and sends nothing: reads check the deadline. Each row, even a deletion, is kept for
 its map's whole ttl. It therefore outlives every older value of its key, and none of them returns.
+
+A row goes through three stages, and a timer moves it on:
+
+1. It is *shown* until its deadline: watchers know its value. A deletion skips this stage.
+2. It is *hidden*: it cannot be read, but still wins against older rows of its slot.
+3. It is *dropped* once its ``keep_ms`` has passed on every clock that is within the allowed skew.
 """
 
 from __future__ import annotations
@@ -17,7 +23,14 @@ import attrs
 
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip.engine._plane import SUM_MASK
-from trio_gossip.services._expiring.rows import HEAD, encode_row, slot_untrusted, value_of
+from trio_gossip.services._expiring.rows import (
+    HEAD,
+    STAMP_BYTES,
+    encode_row,
+    slot_untrusted,
+    value_of,
+    value_size_of,
+)
 from trio_gossip.services._state.records import COUNTER_BITS, HybridClock
 from trio_gossip.services._state.store import ignore
 
@@ -44,8 +57,16 @@ follow in later steps, and cannot be read meanwhile.
 BUCKETS: Final = 1024
 """Number of buckets in a comparison of expiring maps. It is part of the wire format."""
 
+_HASH_BITS: Final = 64
+
+# The share of the two limits that may be filled by a local write, by a peer's row, and by a new key
+# from a peer whose clock is far ahead.
+_LOCAL_SHARE: Final = 1
+_PEER_SHARE: Final = 2
+_FAST_CLOCK_SHARE: Final = 0.5
+
 Changed: TypeAlias = dict[str, tuple[bytes | None, bytes | None]]
-"""The former and the current live row of some slots."""
+"""For some slots, the row that was shown before and the one that is shown now. None is no row."""
 
 
 @attrs.define
@@ -68,8 +89,12 @@ class Replica:
 
     Attributes:
         rows: The rows by slot. A change is one assignment, so reading needs no lock.
+        shown: The rows that are live as far as watchers know.
+        usage: The usage of each map that has records, by its name.
+        size: The bytes of all rows.
+        writes: The number of local writes so far.
         kept: Called with the slot and row of each record that has to be saved.
-        dropped: Called with those of each record that is dropped without a replacement.
+        dropped: Called with the slot and row of each record that is dropped without a replacement.
     """
 
     def __init__(
@@ -90,13 +115,17 @@ class Replica:
         self.kept: Callable[[str, bytes], None] = ignore
         self.dropped: Callable[[str, bytes], None] = ignore
         self.shown: dict[str, bytes] = {}
-        """The rows that are live as far as watchers know."""
         self._clock = HybridClock(skew_ms)
         self._terms: defaultdict[int, dict[str, int]] = defaultdict(dict)
-        """For each bucket and slot, the time until which the row is kept, above its hash."""
+        """For each bucket and slot, the row's *term* in the sum that is the bucket's digest.
+
+        A term is ``keep_ms << _HASH_BITS | hash``. There is one for every row, and a single integer
+        takes less memory than a pair.
+        """
         self._timers: list[tuple[int, str]] = []
+        """A heap of wall times, each with the slot whose row may then reach its next stage."""
         self._hidden_ms = 0
-        """The latest deadline that has counted as passed."""
+        """The latest deadline of a hidden row. An earlier wall time means a clock correction."""
         self._written: dict[str, bytes] = {}
         self._changed: Changed = {}
 
@@ -105,25 +134,35 @@ class Replica:
         """Return the share of the nearer limit that is in use."""
         return max(len(self.rows) / RECORDS_MAX, self.size / BYTES_MAX)
 
-    def write(self, slot: str, value: bytes | None, ttl: float, span: float, now_ms: float) -> bool:
-        """Set or delete a key of a map whose ttl is ``span``; return whether it had a value.
+    def write(
+        self, slot: str, value: bytes | None, ttl: float, map_ttl: float, now_ms: float
+    ) -> bool:
+        """Set a key, or delete it if ``value`` is None. Return whether it had a value.
 
         Raises:
             LocalProtocolError: A limit is reached. Nothing has changed.
         """
         with self.lock:
             held = self.rows.get(slot)
+            held_stamp = 0
+            held_keep_ms = 0
+            if held is not None:
+                held_stamp, _deadline_ms, held_keep_ms, _, _, _ = HEAD.unpack_from(held)
+
             clock = self._clock
-            held_stamp, _, held_keep, *_ = HEAD.unpack_from(held or bytes(HEAD.size))
             clock.rewind(int(now_ms))
             clock.advance(now_ms)
+            # The write must win even against a row from a fast clock, which ours has not observed.
             stamp = max(clock.tick(int(now_ms)), held_stamp + 1)
-            # Counted from the wall clock, a slow member's renewal would shorten the key's life.
-            began = stamp >> COUNTER_BITS
-            deadline = 0 if value is None else began + math.ceil(1000 * ttl)
-            keep = max(began + math.ceil(1000 * span), held_keep)
-            row = encode_row(slot, self._name, value or b"", (stamp, deadline, keep))
-            if limit := self._lacks_room(held, row, 1):
+            # The ttl counts from the timestamp. If it counted from the wall clock, a renewal by a
+            # member with a slow clock would shorten the key's life.
+            began_ms = stamp >> COUNTER_BITS
+            deadline_ms = 0 if value is None else began_ms + math.ceil(1000 * ttl)
+            # The row must outlast the one that it replaces, or a peer could bring that one back.
+            keep_ms = max(began_ms + math.ceil(1000 * map_ttl), held_keep_ms)
+            row = encode_row(slot, self._name, value or b"", (stamp, deadline_ms, keep_ms))
+
+            if limit := self._exceeded_limit(held, row, _LOCAL_SHARE):
                 self.bump("expiring_full")
                 name = slot.partition("\0")[0]  # not the key, which may be a secret
                 raise LocalProtocolError(
@@ -139,103 +178,157 @@ class Replica:
     def merge_untrusted(
         self, rows: Iterable[bytes], now_ms: float, *, is_saved: bool = False
     ) -> list[bytes]:
-        """Store the rows that are new, and return those for which there is no room."""
+        """Store the rows that are new, and return those for which there is no room.
+
+        ``is_saved`` says that the rows come from the store, and need not be saved again.
+        """
         rejected: list[bytes] = []
-        far = int(now_ms + self.skew_ms) << COUNTER_BITS
+        latest_plausible_stamp = int(now_ms + self.skew_ms) << COUNTER_BITS
         with self.lock:
             for row in rows:
-                if (slot := slot_untrusted(row)) is None:
+                slot = slot_untrusted(row)
+                if slot is None:
                     self.bump("expiring_malformed")
                     continue
-                if (held := self.rows.get(slot)) and held >= row:
+                held = self.rows.get(slot)
+                if held is not None and held >= row:  # the same row, or a newer one
                     continue
+
+                stamp = int.from_bytes(row[:STAMP_BYTES])
+                is_from_fast_clock = stamp > latest_plausible_stamp
                 # The keys of one fast clock stay for long, and must not fill everybody's maps.
-                is_far = (stamp := int.from_bytes(row[:8])) > far
-                if self._lacks_room(held, row, 0.5 if is_far and not held else 2):
+                share = _FAST_CLOCK_SHARE if is_from_fast_clock and held is None else _PEER_SHARE
+                if self._exceeded_limit(held, row, share):
                     self.bump("expiring_rejected")
                     rejected.append(row)
                     continue
-                if not is_far:
+
+                # A ttl counts from the timestamp, so following a fast clock would lengthen the life
+                # of every key that this member writes.
+                if not is_from_fast_clock:
                     self._clock.observe(stamp)
                 self._put(slot, held, row, now_ms)
                 if not is_saved:
                     self.kept(slot, row)
         return rejected
 
-    def _lacks_room(self, held: bytes | None, row: bytes, share: float) -> str:
+    def _exceeded_limit(self, held: bytes | None, row: bytes, share: float) -> str | None:
+        """Name the limit that leaves no room for ``row`` in place of ``held``, if there is one.
+
+        Both limits are multiplied by ``share``.
+        """
         if held is None and len(self.rows) >= share * RECORDS_MAX:
             return f"{RECORDS_MAX} records"
         if self.size + len(row) - len(held or b"") <= share * BYTES_MAX:
-            return ""
+            return None
         # A renewal or deletion always fits, even if its writer has a longer name.
-        is_larger = not held or len(value_of(row, -1) or b"") > len(value_of(held, -1) or b"")
-        return f"{BYTES_MAX} bytes" if is_larger else ""
+        if held is not None and value_size_of(row) <= value_size_of(held):
+            return None
+        return f"{BYTES_MAX} bytes"
 
     def _put(self, slot: str, held: bytes | None, row: bytes, now_ms: float) -> None:
-        _, deadline, keep, _, _, _ = HEAD.unpack_from(row)
+        """Store a row in place of ``held``, and update the digest, the usage and the timers."""
+        _stamp, deadline_ms, keep_ms, _, _, _ = HEAD.unpack_from(row)
         self.rows[slot] = row
-        self._bucket(slot)[slot] = keep << 64 | int.from_bytes(blake2b(row, digest_size=8).digest())
-        shown = row if now_ms < deadline else None
-        self._account(slot, shown, held is None, len(row) - len(held or b""))
-        heappush(self._timers, (deadline if shown else keep + self.skew_ms, slot))
+        row_hash = int.from_bytes(blake2b(row, digest_size=8).digest())
+        self._bucket(slot)[slot] = keep_ms << _HASH_BITS | row_hash
+
+        if now_ms < deadline_ms:
+            shown = row
+            due_ms = deadline_ms
+        else:
+            shown = None
+            due_ms = keep_ms + self.skew_ms
+        if held is None:
+            self._account(slot, shown, 1, len(row))
+        else:
+            self._account(slot, shown, 0, len(row) - len(held))
+
+        heappush(self._timers, (due_ms, slot))
         if len(self._timers) > 2 * len(self.rows) + 64:  # replaced rows leave their timers behind
-            timers = [(self._due(each), each) for each in self.rows]
-            heapify(timers)
-            self._timers = timers
+            self._rebuild_timers()
+
+    def _rebuild_timers(self) -> None:
+        timers = [(self._next_stage_ms(slot), slot) for slot in self.rows]
+        heapify(timers)
+        self._timers = timers  # last, because due_ms reads the heap without the lock
 
     def _bucket(self, slot: str) -> dict[str, int]:
         return self._terms[crc32(slot.encode()) % BUCKETS]
 
-    def _account(self, slot: str, shown: bytes | None, records: int, size: int) -> None:
-        """Set what watchers see of a slot, and add records and bytes to its map's usage."""
-        before = self.shown.pop(slot, None)
-        self._changed[slot] = self._changed.get(slot, (before,))[0], shown
-        if shown:
+    def _account(self, slot: str, shown: bytes | None, more_records: int, more_bytes: int) -> None:
+        """Set the row that watchers see in a slot, or None, and add to the usage of its map."""
+        was_shown = self.shown.pop(slot, None)
+        # Several changes of a slot merge into one, which starts from what watchers were last told.
+        if slot in self._changed:
+            last_told, _ = self._changed[slot]
+        else:
+            last_told = was_shown
+        self._changed[slot] = last_told, shown
+        if shown is not None:
             self.shown[slot] = shown
-        elif row := self.rows.get(slot):
-            self._hidden_ms = max(self._hidden_ms, HEAD.unpack_from(row)[1])
-        usage = self.usage[name := slot.partition("\0")[0]]
-        usage.keys += (shown is not None) - (before is not None)
-        usage.records += records
-        usage.bytes += size
-        self.size += size
+        elif hidden := self.rows.get(slot):
+            _stamp, deadline_ms, _keep_ms, _, _, _ = HEAD.unpack_from(hidden)
+            self._hidden_ms = max(self._hidden_ms, deadline_ms)
+
+        name = slot.partition("\0")[0]
+        usage = self.usage[name]
+        if was_shown is None and shown is not None:
+            usage.keys += 1
+        elif was_shown is not None and shown is None:
+            usage.keys -= 1
+        usage.records += more_records
+        usage.bytes += more_bytes
+        self.size += more_bytes
         if not usage.records:
             del self.usage[name]
 
     def take_changes(self) -> tuple[dict[str, bytes], Changed]:
-        """Return the local writes since the last call, and all changes."""
+        """Return the rows written locally since the last call, and all changes since then."""
         with self.lock:
-            changes, self._written, self._changed = (self._written, self._changed), {}, {}
-            return changes
+            written = self._written
+            changed = self._changed
+            self._written = {}
+            self._changed = {}
+            return written, changed
 
     def dump(self) -> Iterator[tuple[str, bytes]]:
-        """Yield all slots and rows. No write comes in between, which an older row could undo."""
+        """Yield all slots and rows, for the store.
+
+        The lock is held throughout, or a row from here could overwrite a newer write in the store.
+        """
         with self.lock:
             yield from self.rows.items()
 
-    def _due(self, slot: str) -> int:
-        _, deadline, keep, _, _, _ = HEAD.unpack_from(self.rows[slot])
-        return int(deadline if slot in self.shown else keep + self.skew_ms)
+    # -- expiry ---------------------------------------------------------------------------
+
+    def _next_stage_ms(self, slot: str) -> int:
+        """Return the wall time at which a shown row is hidden, or a hidden one is dropped."""
+        _stamp, deadline_ms, keep_ms, _, _, _ = HEAD.unpack_from(self.rows[slot])
+        return int(deadline_ms if slot in self.shown else keep_ms + self.skew_ms)
 
     @property
     def due_ms(self) -> float:
         """Return the wall time at which :meth:`collect` is next due, or infinity."""
-        return self._timers[0][0] if self._timers else math.inf
+        if not self._timers:
+            return math.inf
+        due_ms, _slot = self._timers[0]
+        return due_ms
 
     def collect(self, now_ms: float) -> None:
-        """Expire or drop up to ``EXPIRED_MAX`` rows."""
+        """Hide or drop up to ``EXPIRED_MAX`` rows whose time has come."""
         with self.lock:
             if now_ms < self._hidden_ms:
                 self._show_again(now_ms)
             for _ in range(EXPIRED_MAX):
                 if self.due_ms > now_ms:
                     break
-                _, slot = heappop(self._timers)
-                if slot not in self.rows or self._due(slot) > now_ms:
-                    continue
+                _due_ms, slot = heappop(self._timers)
+                if slot not in self.rows or self._next_stage_ms(slot) > now_ms:
+                    continue  # the timer is that of a row which has been replaced since
                 if slot in self.shown:
                     self._account(slot, None, 0, 0)
-                    heappush(self._timers, (self._due(slot), slot))
+                    heappush(self._timers, (self._next_stage_ms(slot), slot))
                 else:
                     row = self.rows.pop(slot)
                     del self._bucket(slot)[slot]
@@ -248,25 +341,35 @@ class Replica:
         for slot, row in self.rows.items():
             if slot not in self.shown and value_of(row, now_ms) is not None:
                 self._account(slot, row, 0, 0)
-                heappush(self._timers, (self._due(slot), slot))
+                heappush(self._timers, (self._next_stage_ms(slot), slot))
+
+    # -- comparisons ----------------------------------------------------------------------
 
     def sums(self, cut_ms: int) -> list[int]:
-        """Return each bucket's digest, without the rows whose keeping ends before ``cut_ms``."""
-        counts = (cut_ms << 64).__le__
+        """Return each bucket's digest, without the rows whose ``keep_ms`` is before ``cut_ms``.
+
+        Members drop a row at slightly different times. Without the cut, their digests would differ.
+        """
+        # A term has keep_ms in its high bits. So one comparison selects the rows, and the mask
+        # leaves only the sum of their hashes.
+        least_term = cut_ms << _HASH_BITS
         sums = [0] * BUCKETS
         with self.lock:
-            for at, terms in self._terms.items():
-                sums[at] = sum(filter(counts, terms.values())) & SUM_MASK
+            for bucket, terms in self._terms.items():
+                total = sum(term for term in terms.values() if term >= least_term)
+                sums[bucket] = total & SUM_MASK
         return sums
 
-    def differing(self, sums: Sequence[int], cut_ms: int) -> Iterator[bytes]:
-        """Yield the rows of the buckets that differ from a peer's ``sums``.
+    def differing(self, peer_sums: Sequence[int], cut_ms: int) -> Iterator[bytes]:
+        """Yield the rows of the buckets whose digests differ from a peer's; see :meth:`sums`.
 
         A key never changes its bucket, so it is not missed if it is written in the meantime.
         """
-        least = cut_ms << 64
-        for at, own in enumerate(self.sums(cut_ms)):
-            if own != sums[at]:
-                with self.lock:
-                    rows = [self.rows[it] for it, term in self._terms[at].items() if term >= least]
-                yield from rows
+        least_term = cut_ms << _HASH_BITS
+        for bucket, own_sum in enumerate(self.sums(cut_ms)):
+            if own_sum == peer_sums[bucket]:
+                continue
+            with self.lock:
+                terms = self._terms[bucket]
+                rows = [self.rows[slot] for slot, term in terms.items() if term >= least_term]
+            yield from rows  # without the lock, because the sender waits for its peer in between

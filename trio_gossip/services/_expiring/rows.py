@@ -1,7 +1,12 @@
 """The record of an expiring key, which is the same bytes in memory, on the wire and in a store.
 
-Of two rows of one key, the larger is the newer. Rows are never turned into objects, so they take
-little memory, and the garbage collector does not visit them.
+A *row* is ``HEAD``, followed by the slot, the writer's name and the value. A *slot* is a map's
+name, a zero and a key. The timestamp comes first, so of two rows of one slot, the larger as bytes
+is the newer.
+
+Rows are never turned into objects, so they take little memory, and the garbage collector does not
+visit them. The functions here read single fields. Code that runs for each row unpacks ``HEAD``
+itself, which saves a call for each field.
 """
 
 from __future__ import annotations
@@ -15,29 +20,46 @@ MAP_NAME_BYTES_MAX: Final = 64
 """Maximum size of an expiring map's name, in bytes of UTF-8. A longer name raises an error."""
 
 HEAD: Final = Struct(">QQQHHI")
-"""The timestamp; the deadline (0 for a deletion) and the time until which the row is kept, in
-milliseconds since 1970; and the offsets at which the slot, the writer and the value end.
+"""The fields at the start of a row:
+
+- ``stamp``: the timestamp of the write, from a hybrid logical clock.
+- ``deadline_ms``: the wall time at which the key expires, or 0 for a deletion.
+- ``keep_ms``: the wall time until which the row is kept, also once it has expired.
+- ``slot_end``, ``writer_end``, ``value_end``: the offsets at which the other three parts end.
 """
 
+STAMP_BYTES: Final = 8
+"""Size of the timestamp with which a row starts."""
+
 _SLOT_END: Final = HEAD.size + MAP_NAME_BYTES_MAX + 1 + KEY_BYTES_MAX
+"""The offset at which the longest slot ends."""
 
 
 def encode_row(slot: str, writer: str, value: bytes, times: tuple[int, int, int]) -> bytes:
-    """Encode a row. A *slot* is a map's name, a zero and a key; ``times`` start ``HEAD``."""
-    where = slot.encode()
-    who = writer.encode()
-    start = HEAD.size + len(where) + len(who)
-    head = HEAD.pack(*times, start - len(who), start, start + len(value))
-    return b"".join((head, where, who, value))
+    """Encode a row. ``times`` are its ``stamp``, ``deadline_ms`` and ``keep_ms``; see ``HEAD``."""
+    stamp, deadline_ms, keep_ms = times
+    slot_bytes = slot.encode()
+    writer_bytes = writer.encode()
+    slot_end = HEAD.size + len(slot_bytes)
+    writer_end = slot_end + len(writer_bytes)
+    value_end = writer_end + len(value)
+    head = HEAD.pack(stamp, deadline_ms, keep_ms, slot_end, writer_end, value_end)
+    return b"".join((head, slot_bytes, writer_bytes, value))
 
 
 def slot_untrusted(row: bytes) -> str | None:
     """Return a row's slot, or None if no member can have written the row."""
     if len(row) < HEAD.size:
         return None
-    stamp, deadline, keep, slot_end, start, end = HEAD.unpack_from(row)
-    is_framed = slot_end < start <= end == len(row) <= start + VALUE_BYTES_MAX
-    if not (is_framed and slot_end <= _SLOT_END and stamp <= STAMP_MAX and deadline <= keep):
+    stamp, deadline_ms, keep_ms, slot_end, writer_end, value_end = HEAD.unpack_from(row)
+    # The three parts must fill the row. A value may be empty, but a writer's name may not.
+    if not slot_end < writer_end <= value_end == len(row):
+        return None
+    if slot_end > _SLOT_END or value_end - writer_end > VALUE_BYTES_MAX:
+        return None
+    if stamp > STAMP_MAX:  # a later write of the key needs a larger timestamp that still fits
+        return None
+    if deadline_ms > keep_ms:  # a key's ttl is at most that of its map
         return None
     try:
         slot = row[HEAD.size : slot_end].decode()
@@ -47,14 +69,30 @@ def slot_untrusted(row: bytes) -> str | None:
 
 
 def value_of(row: bytes | None, now_ms: float) -> bytes | None:
-    """Return a row's value, or None if it is deleted or has expired."""
+    """Return a row's value, or None if it is deleted or has expired.
+
+    With a ``now_ms`` of 0, nothing has expired, and only a deletion has no value.
+    """
     if row is None:
         return None
-    _, deadline, _, _, start, _ = HEAD.unpack_from(row)
-    return row[start:] if now_ms < deadline else None
+    _stamp, deadline_ms, _keep_ms, _slot_end, writer_end, _value_end = HEAD.unpack_from(row)
+    return row[writer_end:] if now_ms < deadline_ms else None
+
+
+def value_size_of(row: bytes) -> int:
+    """Return the size of a row's value in bytes, whether or not it has expired."""
+    _stamp, _deadline_ms, _keep_ms, _slot_end, writer_end, value_end = HEAD.unpack_from(row)
+    return int(value_end - writer_end)
+
+
+def deadline_of(row: bytes) -> int:
+    """Return the wall time in milliseconds at which a row's key expires, or 0 for a deletion."""
+    deadline_ms: int
+    _stamp, deadline_ms, _keep_ms, _slot_end, _writer_end, _value_end = HEAD.unpack_from(row)
+    return deadline_ms
 
 
 def writer_of(row: bytes) -> str:
     """Return the name of the member that wrote a row."""
-    _, _, _, slot_end, start, _ = HEAD.unpack_from(row)
-    return row[slot_end:start].decode(errors="replace")
+    _stamp, _deadline_ms, _keep_ms, slot_end, writer_end, _value_end = HEAD.unpack_from(row)
+    return row[slot_end:writer_end].decode(errors="replace")

@@ -1,0 +1,84 @@
+"""The wait of a member that may lack expiring keys. It is not ready until it has fetched them."""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING
+
+from trio_gossip._runtime.readiness import Hold
+from trio_gossip.engine.outputs import Remark
+from trio_gossip.services._state.catch_up import PATIENCE_SECONDS
+from trio_gossip.services._state.lineage import list_keys
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from trio_gossip._model.members import Member
+    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.readiness import Readiness
+    from trio_gossip.services._expiring.intake import Intake
+
+
+def remark_on_peers(host: Host, topic: str, text: str, names: list[str]) -> None:
+    """Log a text that is followed by the names of some peers."""
+    host.remark(Remark(topic, f"{text}: {list_keys(names)}"))
+
+
+class KeyWait:
+    """The owner of ``Hold.EXPIRING``. A *holder* is a peer that has announced that it has keys."""
+
+    def __init__(self, host: Host, readiness: Readiness, intake: Intake) -> None:
+        self._host = host
+        self._readiness = readiness
+        self._intake = intake
+        self._began_at = math.inf
+        self._missed: set[str] = set()
+        """The peers that failed while this member was waiting for the keys."""
+        self._eldest_life = math.inf
+        """The lowest life, and so the earliest start, of all holders that this member has met."""
+
+    @property
+    def is_waiting(self) -> bool:
+        """Return whether this member is waiting for the keys."""
+        return Hold.EXPIRING in self._readiness
+
+    def may_have_unseen_keys(self, holder: Member) -> bool:
+        """Return whether a holder that joins may have keys that no peer so far has had."""
+        if holder.name in self._missed:  # it failed before it had sent its keys
+            return True
+        # Of two members that meet, the younger one is the newcomer, and waits. A holder that is
+        # older than this member and than all holders so far belongs to a cluster that is new to it.
+        return holder.life < min(self._eldest_life, self._host.engine.local.life)
+
+    def record_holder(self, holder: Member) -> None:
+        """Record that a holder is active."""
+        self._missed.discard(holder.name)
+        self._eldest_life = min(self._eldest_life, holder.life)
+
+    def record_failure(self, name: str) -> None:
+        """Record that a peer has failed."""
+        if self.is_waiting:
+            self._missed.add(name)
+
+    def begin(self, now: float) -> None:
+        """Start the wait, or start it anew."""
+        self._began_at = now
+        self._intake.doubt()  # the peers that have sent their keys may lack the same ones
+        self._readiness.set(Hold.EXPIRING, "this member is fetching the expiring keys")
+
+    def check(self, peers: Iterable[str], now: float) -> None:
+        """End the wait if no peer is awaited any more, or warn if it takes long."""
+        awaited = self._intake.awaited(peers, now)
+        if not awaited:
+            self._end()
+        elif now >= self._began_at + PATIENCE_SECONDS:
+            text = "not ready until these members have connected and sent the expiring keys"
+            remark_on_peers(self._host, "expiring wait", text, awaited)
+
+    def _end(self) -> None:
+        if self._intake.is_supplied:
+            self._missed.clear()
+        elif self._missed:  # they may be gone for good, and then waiting would never end
+            text = "continuing without all expiring keys, because these members have failed"
+            remark_on_peers(self._host, "expiring missed", text, sorted(self._missed))
+        self._readiness.set(Hold.EXPIRING, None)
