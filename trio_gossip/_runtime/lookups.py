@@ -28,6 +28,10 @@ OWN_NAME_SECONDS: Final = 2.0
 """Maximum seconds that startup waits for an advertised host name to resolve."""
 
 _NO_SUCH_NAME: Final = (None, socket.EAI_NONAME, getattr(socket, "EAI_NODATA", None))
+"""The error numbers of a definite answer. An error without a number is one too."""
+
+_LEAST_WEIGHT: Final = 1 / 65536
+"""Stands in for an SRV record's weight of 0, to which RFC 2782 gives a very small chance."""
 
 
 def is_temporary(error: OSError) -> bool:
@@ -54,6 +58,23 @@ async def resolve(transport: Transport, address: Address) -> list[Address]:
     return targets
 
 
+def _in_order_of_preference(records: list[ServiceRecord], seed: str) -> list[ServiceRecord]:
+    """Sort SRV records by priority, and those of equal priority at random, by their weights."""
+
+    def rank(record: ServiceRecord) -> tuple[int, float]:
+        # Sorting by this draws each next record with a probability in proportion to its weight.
+        # The draw depends only on the seed and the record, so each lookup gives the same order.
+        draw = 1.0 - random.Random(f"{seed} {record.address}").random()
+        return record.priority, -math.log(draw) / (record.weight or _LEAST_WEIGHT)
+
+    return sorted(records, key=rank)
+
+
+def _domain_of(service: Address) -> Address:
+    """Return a service's name without its leading labels, such as ``_gossip._tcp.``."""
+    return service._replace(host=re.sub(r"^(_[^.]*\.)+", "", service.host))
+
+
 async def resolve_service(
     transport: Transport,
     service: Address,
@@ -67,33 +88,34 @@ async def resolve_service(
     """
     with _as_failed_lookup():
         records = [] if look_up is None else await look_up(service.host)
-    offered = [each for each in records if each.address.host and each.address.port]
-    if records and not offered:
-        raise OSError("its SRV records say that the service is not available")
+    if records:
+        # A record without a host or a port is how a domain says that it has no such service.
+        offered = [record for record in records if record.address.host and record.address.port]
+        if not offered:
+            raise OSError("its SRV records say that the service is not available")
+        hosts = [record.address for record in _in_order_of_preference(offered, seed)[:SEEDS_MAX]]
+        error = OSError("its SRV records lead to no address")
+    else:
+        hosts = [_domain_of(service)]
+        error = OSError("it has no SRV records")
 
-    def rank(record: ServiceRecord) -> tuple[int, float]:
-        # Sorting by this draws each next record with a probability in proportion to its weight.
-        draw = 1.0 - random.Random(f"{seed} {record.address}").random()
-        return record.priority, -math.log(draw) / (record.weight or 1 / 65536)
-
-    domain = service._replace(host=re.sub(r"^(_[^.]*\.)+", "", service.host))
-    hosts = [each.address for each in sorted(offered, key=rank)[:SEEDS_MAX]] or [domain]
     found: dict[Address, list[Address]] = {}
-    error = OSError("its SRV records lead to no address" if records else "it has no SRV records")
 
-    async def add(address: Address) -> None:
+    async def resolve_host(host: Address) -> None:
         nonlocal error
         try:
-            found[address] = await resolve(transport, address)
+            found[host] = await resolve(transport, host)
         except OSError as failure:
-            error = failure if is_temporary(failure) else error
+            if is_temporary(failure):  # then the caller must not conclude that there is no address
+                error = failure
 
     async with trio.open_nursery() as nursery:
-        for address in hosts:
-            nursery.start_soon(add, address)
+        for host in hosts:
+            nursery.start_soon(resolve_host, host)
     if not found:
         raise error
-    return list(dict.fromkeys(target for each in hosts for target in found.get(each, ())))
+    targets = [target for host in hosts for target in found.get(host, ())]
+    return list(dict.fromkeys(targets))  # without duplicates, and in the same order
 
 
 async def find_advertised(wanted: Address, transport: Transport) -> Address:

@@ -10,21 +10,21 @@ from trio_gossip._model.failures import RefusalReason
 from trio_gossip._model.refusals import is_final, refusal_error
 from trio_gossip.codec._beacon import Beacon, Kinship
 from trio_gossip.services._finding.place import Setback, setback_of
-from trio_gossip.services._finding.survey import SILENT_SECONDS, Phase, Plan, Survey
+from trio_gossip.services._finding.survey import SILENT_SECONDS, Survey, SurveyPhase, SurveyPlan
 
 CLOSED = ConnectionRefusedError(errno.ECONNREFUSED, "refused")
 OURS, OTHER = Beacon(Kinship.SAME, True, b"token-01", 5000), Beacon(Kinship.OTHER)
 
 
 PORTS, SIGNPOST = list(range(1, 20)), 99
-WAVES = {"waves": [[SIGNPOST], [2, 3]], "connected": {2, SIGNPOST}, "signposts": [SIGNPOST]}
-PLAN = Plan(10.0, [[1]], 1, **WAVES, ports=PORTS, is_thorough=True)
+WAVES = {"waves": [[SIGNPOST], [2, 3]], "connect_ports": {2, SIGNPOST}, "signposts": [SIGNPOST]}
+PLAN = SurveyPlan(10.0, [[1]], 1, **WAVES, member_ports=PORTS, is_thorough=True)
 
 
 def play(plan, ports, *, is_up=True):
     """Survey a host whose open ports have a beacon, a signpost's number, or None for silence."""
     survey, now, log = Survey(plan, lambda _, beacon: beacon == OURS), 0.0, []
-    while survey.phase is not Phase.DONE:
+    while survey.phase is not SurveyPhase.DONE:
         to_query, to_connect = survey.advance(now)
         log.append((survey.phase, [*to_query, *to_connect]))
         for port in to_query if is_up else ():
@@ -40,7 +40,7 @@ def play(plan, ports, *, is_up=True):
 
 def test_a_member_on_the_first_port_takes_one_packet():
     survey, log, _ = play(PLAN, {1: OURS})
-    assert (survey.is_found, log) == (True, [(Phase.QUERYING, [1])])
+    assert (survey.is_found, log) == (True, [(SurveyPhase.QUERYING, [1])])
 
 
 def test_a_signpost_leads_to_a_member_before_any_other_port_is_probed():
@@ -51,9 +51,9 @@ def test_a_signpost_leads_to_a_member_before_any_other_port_is_probed():
 def test_an_empty_host_gets_each_wave_once():
     survey, log, _ = play(PLAN, {})
     assert log[1:] == [
-        (Phase.KNOCKING, [1]),
-        (Phase.SCANNING, [SIGNPOST]),
-        (Phase.SCANNING, [3, 2]),
+        (SurveyPhase.KNOCKING, [1]),
+        (SurveyPhase.SCANNING, [SIGNPOST]),
+        (SurveyPhase.SCANNING, [3, 2]),
     ]
     assert (survey.is_reachable, survey.silent, survey.has_read_signposts) == (True, [], True)
 
@@ -65,13 +65,13 @@ def test_the_ports_beyond_those_in_use_are_probed_until_they_are_free():
 
 def test_a_host_that_is_down_gets_one_connection_attempt_for_the_whole_timeout():
     survey, log, now = play(PLAN, {1: OURS}, is_up=False)
-    assert log[1:] == [(Phase.KNOCKING, [1])]
+    assert log[1:] == [(SurveyPhase.KNOCKING, [1])]
     assert (survey.is_reachable, now) == (False, pytest.approx(10.01))
 
 
 def test_a_silent_port_is_queried_again_for_a_limited_time():
     survey, log, now = play(PLAN, {1: None})
-    assert [ports for phase, ports in log if phase is Phase.LISTENING] == [[1], [1]]
+    assert [ports for phase, ports in log if phase is SurveyPhase.LISTENING] == [[1], [1]]
     assert (survey.silent, SILENT_SECONDS < now < 1.0) == ([1], True)
 
 
@@ -82,8 +82,8 @@ def test_a_silent_signpost_is_waited_for_and_all_ports_are_probed():
 
 
 def test_a_survey_of_known_processes_ends_with_the_last_response():
-    plan = PLAN._replace(batches=[[1, 2]], knock=None, listening=[1, 2])
-    assert play(plan, {1: OTHER, 2: OTHER})[1] == [(Phase.QUERYING, [1, 2])]
+    plan = PLAN._replace(batches=[[1, 2]], knock=None, known_open=[1, 2])
+    assert play(plan, {1: OTHER, 2: OTHER})[1] == [(SurveyPhase.QUERYING, [1, 2])]
 
 
 def unreachable(failure):

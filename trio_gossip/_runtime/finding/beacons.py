@@ -10,7 +10,6 @@ from __future__ import annotations
 import os
 from collections import Counter
 from contextlib import suppress
-from itertools import product
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -29,7 +28,7 @@ from trio_gossip.codec._beacon import (
     token_of,
 )
 from trio_gossip.engine.outputs import Remark
-from trio_gossip.services._finding.survey import Phase, Survey
+from trio_gossip.services._finding.survey import Survey, SurveyPhase
 
 if TYPE_CHECKING:
     from collections.abc import Collection
@@ -64,83 +63,122 @@ class Beacons:
         self._token = token_of(host.config.name, host.engine.local.life)
 
     def _labels(self, *, is_public: bool) -> list[Labels]:
-        """Return the labels for this member's test run, and its plain ones if wanted or equal."""
-        (label, sent), mark = self.locator.get_labels(), self.locator.test_run
-        return [(label + mark, sent + mark), *[(label, sent)] * (is_public and bool(mark))]
+        """Return each form of this member's labels that is in use.
+
+        A process of a test run marks its labels. With ``is_public``, it has the plain ones as well.
+        """
+        label, sent = self.locator.get_labels()
+        mark = self.locator.test_run
+        if not mark:
+            return [(label, sent)]
+        marked = (label + mark, sent + mark)
+        return [marked, (label, sent)] if is_public else [marked]
 
     def signposts(self, *, is_public: bool = False) -> list[int]:
         """Return the signposts of this member's cluster, or all that a seed may have."""
         cluster = self._host.engine.cluster_id
-        return [
-            p for _, sent in self._labels(is_public=is_public) for p in signposts_of(cluster, sent)
-        ]
+        forms = self._labels(is_public=is_public)
+        return [port for _label, sent in forms for port in signposts_of(cluster, sent)]
 
     def respond(self, query: bytes, source: str) -> bytes | None:
         """Return the response to a query from anybody."""
-        if not self._rate.try_acquire(now := trio.current_time()):
+        now = trio.current_time()
+        if not self._rate.try_acquire(now):
             self._host.bump("beacon_over_rate")
             return None
-        seconds = self._readiness.established_seconds
-        is_established = seconds is not None and Hold.LEAVING not in self._readiness
-        age = 1 + int(1000 * (seconds or 0)) if is_established else 0
-        own = Beacon(
-            Kinship.SAME, self.is_automatic, self._token, age, self._finding.wait_seconds(now)
-        )
+
+        established_ms = self._established_ms()
+        wait_seconds = self._finding.wait_seconds(now)
+        own = Beacon(Kinship.SAME, self.is_automatic, self._token, established_ms, wait_seconds)
+        # A test hides only from the other processes of its own host.
         is_public = not (self.locator.test_run and self.locator.is_own(source))
-        labels = [label for pair in self._labels(is_public=is_public) for label in pair]
+        labels = [label for form in self._labels(is_public=is_public) for label in form]
         response = respond_untrusted(query, self._host.engine.cluster_id, labels, own)
-        if response is not None and is_established and is_refused_kin(query, response):
+
+        # A query says if its sender cannot join this member, so that both sides can report it. Only
+        # an established member can refuse another.
+        if response is not None and established_ms and is_refused_kin(query, response):
             self._finding.record_refusing(source, now)
             self._host.remark(Remark("refusing", self._finding.describe_refusing(now) or ""))
         return response
+
+    def _established_ms(self) -> int:
+        """Return this member's age for its beacon. Only one that is not established has 0."""
+        seconds = self._readiness.established_seconds
+        if seconds is None or Hold.LEAVING in self._readiness:
+            return 0
+        return 1 + int(1000 * seconds)
 
     async def run_survey(
         self, survey: Survey, host: str, *, is_seed: bool = True, refusing: Collection[int] = ()
     ) -> None:
         """Do the I/O of a survey of an IP address. The ports in ``refusing`` refuse this member."""
-        nonce = os.urandom(8)  # whoever cannot read the query cannot forge a response
+        io = _SurveyIO(survey, host, self.locator, self._labels(is_public=is_seed))
         cluster = self._host.engine.cluster_id
-        changed = trio.lowlevel.ParkingLot()
-        forms = self._labels(is_public=is_seed)
-
-        async def receive(socket: QuerySocket) -> None:
-            denials = Counter[int]()
-            while True:
-                data, port = await socket.receive()
-                if (beacon := parse_response_untrusted(data, nonce)) is None:
-                    continue
-                denials[port] += beacon.kinship is Kinship.OTHER
-                # A process is of another cluster only if it says so to each form of the query.
-                is_denied = denials[port] >= len(forms) and port not in survey.beacons
-                if is_denied or beacon.kinship is not Kinship.OTHER:
-                    survey.on_beacon(port, beacon, trio.current_time())
-                    changed.unpark()
-
-        async def connect(port: int) -> None:
-            try:
-                async with await self.locator.connect(Address(host, port)) as stream:
-                    survey.on_connect(port, None)
-                    changed.unpark()
-                    if port in survey.plan.signposts:
-                        await stream.send_eof()  # or a service mesh's proxy would wait for data
-                        survey.on_signpost(port, int.from_bytes(await stream.receive_some(2)))
-            except OSError as error:
-                survey.on_connect(port, error)
-            except trio.BrokenResourceError:  # the signpost's process has ended
-                survey.on_signpost(port, 0)
-            changed.unpark()
-
         with suppress(OSError), self.locator.open_queries(host) as socket:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(receive, socket)
-                while survey.phase is not Phase.DONE:
-                    to_query, to_connect = survey.advance(trio.current_time())
-                    self._host.bump("beacon_query", len(to_query))
-                    for port, labels in product(to_query, forms):
-                        query = encode_query(nonce, cluster, labels, is_refused=port in refusing)
-                        socket.send(query, port)
-                    for port in to_connect:
-                        nursery.start_soon(connect, port)
+                nursery.start_soon(io.receive, socket)
+                while survey.phase is not SurveyPhase.DONE:
+                    probes = survey.advance(trio.current_time())
+                    self._host.bump("beacon_query", len(probes.query))
+                    for port in probes.query:
+                        io.query(socket, port, cluster, is_refused=port in refusing)
+                    for port in probes.connect:
+                        nursery.start_soon(io.connect, port)
                     with trio.move_on_at(survey.deadline):
-                        await changed.park()
+                        await io.progress.park()
                 nursery.cancel_scope.cancel()
+
+
+class _SurveyIO:
+    """The queries and connection attempts of one survey, whose results it passes to the survey.
+
+    Attributes:
+        progress: Woken after each input of the survey.
+    """
+
+    def __init__(self, survey: Survey, host: str, locator: Locator, forms: list[Labels]) -> None:
+        self._survey = survey
+        self._host = host
+        self._locator = locator
+        self._forms = forms
+        self._nonce = os.urandom(8)  # whoever cannot read the query cannot forge a response
+        self.progress = trio.lowlevel.ParkingLot()
+
+    def query(self, socket: QuerySocket, port: int, cluster: bytes, *, is_refused: bool) -> None:
+        """Query a port, once for each form of the labels."""
+        for labels in self._forms:
+            socket.send(encode_query(self._nonce, cluster, labels, is_refused=is_refused), port)
+
+    async def receive(self, socket: QuerySocket) -> None:
+        """Receive responses, until cancelled."""
+        denials = Counter[int]()
+        while True:
+            data, port = await socket.receive()
+            beacon = parse_response_untrusted(data, self._nonce)
+            if beacon is None:
+                continue
+            if beacon.kinship is Kinship.OTHER:
+                # A process is of another cluster only if it says so to each form of the query, so a
+                # denial never replaces an earlier response.
+                denials[port] += 1
+                if denials[port] < len(self._forms) or port in self._survey.beacons:
+                    continue
+            self._survey.on_beacon(port, beacon, trio.current_time())
+            self.progress.unpark()
+
+    async def connect(self, port: int) -> None:
+        """Find out whether a port is open. If it is a signpost, read the port that it names."""
+        survey = self._survey
+        try:
+            async with await self._locator.connect(Address(self._host, port)) as stream:
+                survey.on_connect(port, None)
+                self.progress.unpark()
+                if port in survey.plan.signposts:
+                    await stream.send_eof()  # or a service mesh's proxy would wait for data
+                    survey.on_signpost(port, int.from_bytes(await stream.receive_some(2)))
+        except OSError as error:
+            survey.on_connect(port, error)
+        except trio.BrokenResourceError:  # the signpost's process has ended, and names no port
+            survey.on_signpost(port, 0)
+        self.progress.unpark()

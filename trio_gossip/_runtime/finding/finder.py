@@ -9,37 +9,34 @@ import trio
 
 from trio_gossip._model import seeds
 from trio_gossip._model.addresses import Address
-from trio_gossip._model.errors import GossipError, LocalProtocolError, QuestionRefusedError
+from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.events import MemberFailed
 from trio_gossip._model.failures import Evidence
 from trio_gossip._model.members import MemberState
 from trio_gossip._runtime.finding.beacons import Beacons
+from trio_gossip._runtime.finding.refusals import RefusalJudge
 from trio_gossip._runtime.finding.signposts import Signpost
 from trio_gossip._runtime.host import Feature
 from trio_gossip._runtime.pump import describe_error
 from trio_gossip._runtime.readiness import Hold
-from trio_gossip._util.logs import get_logger
 from trio_gossip.codec._beacon import Kinship
 from trio_gossip.engine.outputs import Remark
-from trio_gossip.services._finding.finding import PLACES_PER_ROUND, Finding, Stage, Standing
+from trio_gossip.services._finding.finding import PLACES_PER_ROUND, Finding, StartStage
 from trio_gossip.services._finding.peers import Peers
 from trio_gossip.services._finding.place import Place, setback_of
-from trio_gossip.services._finding.search import Search, Step
-from trio_gossip.services._finding.survey import Plan, Survey
+from trio_gossip.services._finding.search import Search, SearchStep
+from trio_gossip.services._finding.survey import Survey, SurveyPlan
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable
     from contextlib import AbstractAsyncContextManager
 
     from trio_gossip._model.events import JoinResult, MemberEvent
-    from trio_gossip._model.members import Member
     from trio_gossip._runtime.drain import Draining
     from trio_gossip._runtime.host import Host
     from trio_gossip._runtime.readiness import Readiness
     from trio_gossip._runtime.rpc.client import RpcClient
-    from trio_gossip._runtime.rpc.server import Question, RpcServer
-
-logger = get_logger("trio_gossip.joining")
+    from trio_gossip._runtime.rpc.server import RpcServer
 
 ROUND_WAIT_SECONDS: Final = 1.0
 """Maximum seconds that a round waits for its searches before it judges their results. A slower
@@ -49,15 +46,6 @@ search continues, and counts in a later round.
 CONCLUSION_SECONDS: Final = 0.25
 """Maximum seconds that the first join waits for the verdict on readiness before it returns."""
 
-ESTABLISHED: Final = "trio-gossip established"
-"""Name of the built-in RPC handler that says whether a member has found or founded its cluster."""
-
-PEERS_ASKED: Final = 3
-"""Number of its oldest peers that a refused member asks whether they are ready."""
-
-ASKERS_MAX: Final = 1024
-"""Maximum number of these questions that a member handles concurrently. It refuses more as busy."""
-
 
 class Finder(Feature):
     """The searches of one member.
@@ -66,7 +54,8 @@ class Finder(Feature):
         host: The driver.
         readiness: Takes the holds of a member that is joining, or is refused.
         draining: Ends the searches.
-        rpc: Asks peers whether they are ready, and tells them.
+        client: Asks peers whether they are ready.
+        server: Tells them whether this member is.
         visit: Joins through one address, without remembering it.
 
     Attributes:
@@ -76,15 +65,14 @@ class Finder(Feature):
             port then means port 7946.
     """
 
-    _nursery: trio.Nursery
-    _is_running = False
-
     def __init__(
         self,
         host: Host,
         readiness: Readiness,
         draining: Draining,
-        rpc: tuple[RpcClient, RpcServer],
+        *,
+        client: RpcClient,
+        server: RpcServer,
         visit: Callable[[Address], Awaitable[JoinResult]],
     ) -> None:
         self._host = host
@@ -92,25 +80,26 @@ class Finder(Feature):
         self._draining = draining
         self._visit = visit
         self._is_native = host.config.wire == "native"
+
         locator = host.transport.locator
-        self.peers = Peers(
-            host.engine,
-            locator.is_own if locator else lambda _: False,
-            locator.is_local if locator else lambda _: False,
-        )
-        self.finding = Finding(
-            self.peers, host.config, can_search=self._is_native and bool(locator)
-        )
-        self.beacons = None
-        self._signpost = None
-        if self._is_native and locator:
+        if locator is None:
+            self.peers = Peers(host.engine, lambda _: False, lambda _: False)
+        else:
+            self.peers = Peers(host.engine, locator.is_own, locator.is_local)
+        can_search = self._is_native and locator is not None
+        self.finding = Finding(self.peers, host.config, can_search=can_search)
+        self.beacons: Beacons | None = None
+        self._signpost: Signpost | None = None
+        if self._is_native and locator is not None:
             self.beacons = Beacons(host, locator, readiness, self.finding)
             self._signpost = Signpost(host.transport, locator)
-        self._client, server = rpc
+        self._refusals = RefusalJudge(host, readiness, self.finding, client, server)
+
+        self._nursery: trio.Nursery  # opened by run, which starts before the first join
+        self._is_running = False
         self._pause = trio.CancelScope()
-        self._users_checked = -1
-        if self._is_native:
-            server.add(ESTABLISHED, self._respond, ASKERS_MAX)
+        """The pause before the next round. Cancelling it starts a new pause, without a round."""
+        self._users_checked_version = -1
 
     @property
     def _is_established(self) -> bool:
@@ -118,38 +107,46 @@ class Finder(Feature):
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Respond to beacon queries and search in rounds, until cancelled."""
-        locator = self.beacons and self.beacons.locator
+        beacons = self.beacons
         try:
             async with trio.open_nursery() as self._nursery:
-                if self.beacons and locator:
-                    locator.respond = self.beacons.respond
-                    if not locator.is_read:
-                        self._nursery.start_soon(locator.serve)
+                if beacons is not None:
+                    beacons.locator.respond = beacons.respond
+                    if not beacons.locator.is_read:  # then nothing else receives the queries
+                        self._nursery.start_soon(beacons.locator.serve)
                 self._is_running = True
                 self._hold_signpost()
                 task_status.started()
                 while True:
                     with trio.move_on_after(self.finding.next_pause()) as self._pause:
                         await trio.sleep_forever()
-                    if self._pause.deadline <= trio.current_time() and not self._draining.is_over:
-                        self._hold_signpost()
-                        now = trio.current_time()
-                        is_established = self._is_established
-                        await self._run_round(self.finding.due(now, is_established=is_established))
-                        await self._check_lost()
-                        self._check_users()
+                    has_elapsed = self._pause.deadline <= trio.current_time()
+                    if has_elapsed and not self._draining.is_over:
+                        await self._run_periodic_round()
         finally:
             self._is_running = False
-            if locator and self._signpost:
-                locator.respond = None
+            if beacons is not None:
+                beacons.locator.respond = None
+            if self._signpost is not None:
                 self._signpost.release()
 
+    async def _run_periodic_round(self) -> None:
+        self._hold_signpost()
+        due = self.finding.due(trio.current_time(), is_established=self._is_established)
+        await self._run_round(due)
+        await self._check_lost()
+        self._check_users()
+
     def _hold_signpost(self) -> None:
-        if self.beacons and self._signpost and self._is_running and not self._host.stopped:
-            if self._host.engine.local.is_active:
-                self._signpost.hold(self.beacons.signposts(), self._nursery)
-            else:  # before the neighbours hear of the leave, and try to take over
-                self._signpost.release()
+        """Take a signpost if one is free, or give it up if this member has left."""
+        if self.beacons is None or self._signpost is None:
+            return
+        if not self._is_running or self._host.stopped:  # no task could serve it
+            return
+        if self._host.engine.local.is_active:
+            self._signpost.hold(self.beacons.signposts(), self._nursery)
+        else:  # before the neighbours hear of the leave, and try to take over
+            self._signpost.release()
 
     def member_changed(self, event: MemberEvent) -> None:
         """Keep track of the other hosts, and take over the signpost of a neighbour that ends."""
@@ -159,6 +156,7 @@ class Finder(Feature):
         peers.update(member)
         self.finding.silence.record_member(member.address.host)
         if was_remote and not peers.remote:
+            # Only a leave or a closed port proves an end. A silent member may be behind a firewall.
             is_unheard = isinstance(event, MemberFailed) and event.evidence is not Evidence.REFUSED
             self.finding.silence.lose_last_host(trio.current_time(), has_ended=not is_unheard)
         if member.state is not MemberState.ALIVE and peers.is_own(member.address.host):
@@ -169,38 +167,44 @@ class Finder(Feature):
     def joining(self) -> AbstractAsyncContextManager[None]:
         """Begin a join, which ends with the result's block. A first one holds readiness back."""
         self.finding.begin_join(has_had_peers=self._readiness.has_had_peers)
-        if self.finding.stage is Stage.JOINING:
+        if self.finding.stage is StartStage.JOINING:
             self._readiness.set(Hold.JOINING, "this member is joining its cluster")
         return self._ending_join()
 
     @asynccontextmanager
     async def _ending_join(self) -> AsyncGenerator[None]:
+        try:
+            yield
+        finally:
+            self.finding.end_join()
+            self._draining.wake()  # a drain may be waiting for this join
+            if not self.finding.joins and not self._host.stopped:
+                await self._end_last_join()
+
+    async def _end_last_join(self) -> None:
+        """Let this member become ready, after a look at the places that may refuse it."""
         finding = self.finding
+        self._pause.cancel()  # the next pause is a short one again
+        doubts = finding.doubts(is_established=self._is_established)
+        if not doubts and not finding.wait_seconds(trio.current_time()):
+            self._conclude()
+            return
+
         concluded = trio.Event()
 
-        async def conclude(doubts: list[Place]) -> None:
+        async def check_and_conclude() -> None:
             await self._run_round(doubts)
             self._conclude()
             concluded.set()
 
-        try:
-            yield
-        finally:
-            finding.end_join()
-            self._draining.wake()
-            if not (finding.joins or self._host.stopped):
-                self._pause.cancel()
-                doubts = finding.doubts(is_established=self._is_established)
-                if doubts or finding.wait_seconds(trio.current_time()):
-                    self._nursery.start_soon(conclude, doubts)
-                    with trio.move_on_after(CONCLUSION_SECONDS):
-                        await concluded.wait()
-                else:
-                    self._conclude()
+        # This has its own task, so that a slow place holds back readiness, but not the join.
+        self._nursery.start_soon(check_and_conclude)
+        with trio.move_on_after(CONCLUSION_SECONDS):
+            await concluded.wait()
 
     def _conclude(self) -> None:
         self.finding.conclude()
-        if self.finding.stage is Stage.SETTLED:
+        if self.finding.stage is StartStage.SETTLED:
             self._readiness.set(Hold.JOINING, None)
 
     async def search_own_host(self) -> JoinResult | None:
@@ -208,12 +212,14 @@ class Finder(Feature):
         if self.beacons is None:
             return None
         self.beacons.is_automatic = True
-        place = self.finding.own_host = Place(self.beacons.locator.own_host, is_seed=False)
+        place = Place(self.beacons.locator.own_host, is_seed=False)
+        self.finding.own_host = place
         if self._host.transport.local_address.port not in place.ports:
             place.name = ""  # no newcomer can find this member, so it has to keep searching
         # A silent process may be a development server that is paused or is of an older build.
         place.dials_silent = not self.beacons.locator.test_run
-        result = (await self._search(place, is_join=True)).result(describe_error)
+        search = await self._search(place, is_join=True)
+        result = search.result(describe_error)
         self._check_users()
         return result if place.has_candidates or result.joined else None
 
@@ -223,20 +229,22 @@ class Finder(Feature):
 
     def record_dial(self, target: Address, error: Exception | None) -> None:
         """Record the outcome of a join through a seed with a port."""
-        if self._is_native:
-            place = self.finding.place(*target)
-            is_named = self.peers.is_named
-            place.is_unsure = False
-            if setback_of(error).is_rejection:
-                place.record_failure(
-                    target.port, None, error, trio.current_time(), is_named=is_named
-                )
+        if not self._is_native:
+            return
+        place = self.finding.place(target.host, target.port)
+        place.is_unsure = False
+        if setback_of(error).is_rejection:  # the engine retries after any other failure
+            now = trio.current_time()
+            place.record_failure(target.port, None, error, now, is_named=self.peers.is_named)
 
     # -- searches -----------------------------------------------------------------------
 
-    def _plan(self, place: Place, timeout: float | None) -> Plan:
-        if (beacons := self.beacons) is None:
-            return Plan(listening=list(place.refusals))
+    def _plan(self, place: Place, timeout: float | None) -> SurveyPlan:
+        """Return the plan for a survey. ``timeout`` is that of a join, or None for a round."""
+        beacons = self.beacons
+        if beacons is None:
+            # Nothing is surveyed. The refusing ports count as silent, so they are dialled again.
+            return SurveyPlan(known_open=list(place.refusals))
         signposts = beacons.signposts(is_public=place.is_seed)
         if place.is_seed:
             return place.prober.plan(place.pending, signposts, trio.current_time(), timeout)
@@ -248,63 +256,72 @@ class Finder(Feature):
         return place.prober.plan_nearby(place.pending, signposts, is_taken, timeout)
 
     async def _search(self, place: Place, *, is_join: bool) -> Search:
-        """Search a place, and join the members that it has."""
-        beacons = self.beacons
-        ended = trio.Semaphore(0)
+        """Search a place, and join the members that it has.
+
+        Raises:
+            LocalProtocolError: This member has stopped, or has too many commands.
+        """
         plan = self._plan(place, self._host.config.stream_timeout if is_join else None)
         search = Search(place, self.peers, plan, is_join=is_join)
         refusing = [port for port, refusal in place.refusals.items() if refusal.is_certain]
-        errors: list[LocalProtocolError] = []
-
-        async def dial(port: int) -> None:
-            try:
-                search.on_dial(
-                    port, await self._visit(Address(place.host, port)), trio.current_time()
-                )
-            except LocalProtocolError as error:  # the member has stopped, or has too many commands
-                errors.append(error)
-            ended.release()
-
         place.is_busy = True
         try:
-            if beacons is not None:
-                await beacons.run_survey(
+            if self.beacons is not None:
+                await self.beacons.run_survey(
                     search.survey, place.host, is_seed=place.is_seed, refusing=refusing
                 )
-            async with trio.open_nursery() as nursery:
-                while not errors:
-                    for port in search.advance(trio.current_time()):
-                        nursery.start_soon(dial, port)
-                    if search.step is Step.DONE:
-                        break
-                    with trio.move_on_at(search.deadline):
-                        await ended.acquire()
-                nursery.cancel_scope.cancel()
+            await self._run_dials(search, place.host)
         finally:
             place.is_busy = False
-        if errors:
-            raise errors[0]
-        if place.name:  # the member may advertise another address
+
+        if place.name:  # the member that responded here may advertise another address
             self.finding.silence.record_member(place.host)
         if place.is_seed and search.has_led_home:
             self.finding.silence.account_for(Address(place.host, place.port or 0))
         return search
 
+    async def _run_dials(self, search: Search, host: str) -> None:
+        """Dial the ports that a search asks for, until it is done."""
+        ended = trio.Semaphore(0)
+        errors: list[LocalProtocolError] = []
+
+        async def dial(port: int) -> None:
+            try:
+                result = await self._visit(Address(host, port))
+                search.on_dial(port, result, trio.current_time())
+            except LocalProtocolError as error:
+                errors.append(error)  # raised below, so that it is not wrapped in a group
+            ended.release()
+
+        async with trio.open_nursery() as nursery:
+            while not errors:
+                for port in search.advance(trio.current_time()):
+                    nursery.start_soon(dial, port)
+                if search.step is SearchStep.DONE:
+                    break
+                with trio.move_on_at(search.deadline):
+                    await ended.acquire()
+            nursery.cancel_scope.cancel()
+        if errors:
+            raise errors[0]
+
     async def _run_round(self, due: list[Place]) -> None:
+        """Search some of these places, and then judge whether this member is refused."""
         ended = trio.Semaphore(0)
 
         async def search(place: Place) -> None:
             with suppress(LocalProtocolError):
                 await self._search(place, is_join=False)
-            self._draining.wake()
+            self._draining.wake()  # a drain may be waiting for a busy neighbour
             ended.release()
 
-        for place in (chosen := self.finding.take_turns(due)):
+        chosen = self.finding.take_turns(due)
+        for place in chosen:
             self._nursery.start_soon(search, place)
         with trio.move_on_after(ROUND_WAIT_SECONDS):
             for _ in chosen:
                 await ended.acquire()
-        await self._judge()
+        await self._refusals.judge()
 
     async def _check_lost(self) -> None:
         """Stop the engine's attempts on some addresses that another cluster has taken over.
@@ -313,15 +330,17 @@ class Finder(Feature):
         """
         engine = self._host.engine
         beacons = self.beacons
-        ports = set(seeds.member_ports())
-        lost = [each for each in engine.lost_addresses() if each.port in ports]
+        member_ports = set(seeds.member_ports())  # only these pass to another process by chance
+        lost = [address for address in engine.lost_addresses() if address.port in member_ports]
         if beacons is None or not lost:
             return
 
         async def check(address: Address) -> None:
-            survey = Survey(Plan(batches=[[address.port]], is_patient=True), lambda _, __: True)
+            plan = SurveyPlan(batches=[[address.port]], awaits_late_beacons=True)
+            survey = Survey(plan, is_wanted=lambda _port, _beacon: True)
             await beacons.run_survey(survey, address.host)
-            if (beacon := survey.beacons.get(address.port)) and beacon.kinship is Kinship.OTHER:
+            beacon = survey.beacons.get(address.port)
+            if beacon is not None and beacon.kinship is Kinship.OTHER:
                 self._host.turn(engine.forget_lost, address)
 
         async with trio.open_nursery() as nursery:
@@ -330,61 +349,25 @@ class Finder(Feature):
 
     def _check_users(self) -> None:
         """Warn if this member has no keys, and a member on its host belongs to another user."""
-        host = self._host
         beacons = self.beacons
         engine = self._host.engine
-        is_open = beacons and beacons.is_automatic and not host.transport.is_protected
-        if not (beacons and is_open) or self._users_checked == engine.version:
+        # Only a member that has chosen its port by itself joins its neighbours without being asked.
+        if beacons is None or not beacons.is_automatic or self._host.transport.is_protected:
             return
-        self._users_checked, (here, own) = engine.version, engine.local.address
-        ports = {m.address.port: m.name for m in engine.members() if m.address.host == here}
-        ports.pop(own, None)
-        for port, user in beacons.locator.find_other_users(ports).items():
+        if self._users_checked_version == engine.version:  # the members are the same as last time
+            return
+        self._users_checked_version = engine.version
+
+        own_address = engine.local.address
+        neighbours = {
+            member.address.port: member.name
+            for member in engine.members()
+            if member.address.host == own_address.host and member.address != own_address
+        }
+        for port, user in beacons.locator.find_other_users(neighbours).items():
             text = (
-                f"member {ports[port]} is a process of the user {user}, and shares its state, jobs"
-                " and calls with this one; to keep them apart, set keys or another cluster name"
+                f"member {neighbours[port]} is a process of the user {user}, and shares its state,"
+                " jobs and calls with this one; to keep them apart, set keys or another cluster"
+                " name"
             )
-            host.remark(Remark("other user", text))
-
-    # -- refusals -----------------------------------------------------------------------
-
-    async def _judge(self) -> None:
-        """Set or clear the hold of a member that its own cluster refuses, and log any change."""
-        finding = self.finding
-        readiness = self._readiness
-        now = trio.current_time()
-        refusal = finding.find_refusal(readiness.established_seconds, now)
-        is_doubted = refusal is not None or finding.wait_seconds(now) > 0
-        is_supported = self._is_established or (is_doubted and await self._has_ready_peer())
-        was_reported = finding.advice and finding.standing
-        finding.judge(refusal, now, is_supported=is_supported)
-        if finding.advice and finding.standing is not was_reported:
-            self._host.bump("join_refused", finding.standing is not Standing.WAITING)
-            outcome = "this member is not ready" if finding.hold else "the cluster is split"
-            logger.error("%s: %s", outcome, finding.advice)
-        elif was_reported and finding.standing is Standing.ACCEPTED:
-            logger.warning("no member of this cluster refuses this one any more")
-        readiness.set(Hold.REFUSED, finding.hold)
-
-    async def _respond(self, _: Question) -> bytes:
-        return b"yes" if self._is_established else b""
-
-    async def _has_ready_peer(self) -> bool:
-        host = self._host
-        answers = list[bool]()
-
-        async def ask(member: Member) -> None:
-            with trio.move_on_after(host.config.stream_timeout), suppress(GossipError):
-                try:
-                    answers.append(bool(await self._client.ask(member, ESTABLISHED, b"")))
-                except QuestionRefusedError as error:
-                    # An older member, which has no such handler, is always ready.
-                    answers.append(error.reason in ("no handler", "unsupported"))
-                if any(answers):
-                    nursery.cancel_scope.cancel()
-
-        peers = [each for each in host.engine.members() if each.name != host.config.name]
-        async with trio.open_nursery() as nursery:
-            for member in sorted(peers, key=lambda each: each.life)[:PEERS_ASKED]:
-                nursery.start_soon(ask, member)
-        return any(answers)
+            self._host.remark(Remark("other user", text))

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from trio_gossip._model import seeds
+from trio_gossip._model.addresses import Address
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -26,19 +27,22 @@ class Signpost:
     def __init__(self, transport: Transport, locator: Locator) -> None:
         self._transport = transport
         self._locator = locator
-        self._held: tuple[str, int] | None = None
+        self._held: Address | None = None
         self._resources = ExitStack()
 
     def hold(self, ports: Sequence[int], nursery: trio.Nursery) -> None:
         """Take one of ``ports`` if it is free, unless this member has one or cannot be searched."""
         host, own_port = self._transport.local_address
-        if self._held in [(host, port) for port in ports] or own_port not in seeds.member_ports():
+        if own_port not in seeds.member_ports():  # a search ignores a signpost to any other port
             return
-        self.release()
+        if self._held in [Address(host, port) for port in ports]:
+            return
+        self.release()  # the signposts change with the cluster's name and label
         for port in ports:
             with suppress(OSError):  # usually, another process has it
                 accept = self._resources.enter_context(self._locator.listen(port))
-                self._held, scope = (host, port), trio.CancelScope()
+                self._held = Address(host, port)
+                scope = trio.CancelScope()
                 self._resources.callback(scope.cancel)
                 nursery.start_soon(self._serve, accept, scope, own_port.to_bytes(2))
                 return
@@ -51,6 +55,7 @@ class Signpost:
     async def _serve(
         self, accept: Callable[[], Awaitable[trio.abc.Stream]], scope: trio.CancelScope, port: bytes
     ) -> None:
+        """Send this member's port to each process that connects."""
         with scope, suppress(OSError, trio.ClosedResourceError):
             while not scope.cancel_called:  # the socket may be closed before this task starts
                 with suppress(trio.BrokenResourceError):

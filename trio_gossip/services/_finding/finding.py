@@ -58,13 +58,15 @@ REFUSING_MAX: Final = 8
 """Maximum number of hosts that such a report names. The one that was heard first is dropped."""
 
 
-class Stage(Enum):
+class StartStage(Enum):
     """How far a member's start has come. Only its first joins hold its readiness back, or a
     program that keeps retrying would never be ready.
     """
 
     NEW = auto()
+    """No join has begun."""
     JOINING = auto()
+    """The first joins are under way, or their results are being checked for refusals."""
     SETTLED = auto()
 
 
@@ -86,7 +88,12 @@ class Standing(Enum):
 
 
 class Finding:
-    """The places of one member.
+    """The places of one member, and its standing with the members there.
+
+    Args:
+        peers: The known members.
+        config: The member's settings.
+        can_search: Whether the member has beacons. Otherwise it only follows up on refusals.
 
     Attributes:
         joins: The number of joins that are under way.
@@ -99,14 +106,16 @@ class Finding:
         self._config = config
         self._can_search = can_search
         self.rng = random.Random(config.seed)
-        self.stage = Stage.NEW
+        self.stage = StartStage.NEW
         self.standing = Standing.ACCEPTED
         self.joins = 0
         self.own_host: Place | None = None
         self.silence = Silence(peers)
         self._refusal: Refusal | None = None
         self._wait_until = -math.inf
+        """Until when this member waits for a cluster that has refused it, and may be restarting."""
         self._refusing: LRUDict[str, float] = LRUDict()
+        """The hosts that cannot join this member, each with the time at which it last said so."""
         self._places: dict[tuple[str, int | None], Place] = {}
         """The places of the seeds, the one that was searched longest ago first."""
         self._pause = FIRST_ROUND_SECONDS
@@ -116,99 +125,138 @@ class Finding:
         return self._places.setdefault((host, port), Place(host, port))
 
     def _all_places(self) -> list[Place]:
-        return [*self._places.values(), *filter(None, [self.own_host])]
+        places = list(self._places.values())
+        if self.own_host is not None:
+            places.append(self.own_host)
+        return places
 
     def set_seeds(self, seeds: Mapping[str, Sequence[Address]], now: float) -> None:
         """Replace the seeds, each with its targets. Port 0 means any member on that host."""
         self.silence.set_seeds(seeds, now)
-        keys = {(host, port or None): None for targets in seeds.values() for host, port in targets}
-        kept = {key: each for key, each in self._places.items() if key in keys or each.refusals}
-        self._places = {key: Place(*key) for key in keys if key not in kept} | kept
+        wanted = dict.fromkeys(
+            (host, port or None) for targets in seeds.values() for host, port in targets
+        )
+        # A refusal counts until it has ended, even if no seed leads to its place any more.
+        kept = {
+            key: place for key, place in self._places.items() if key in wanted or place.refusals
+        }
+        new = {key: Place(*key) for key in wanted if key not in kept}
+        self._places = new | kept  # the new ones have never been searched, so they come first
 
     # -- joins --------------------------------------------------------------------------
 
     def begin_join(self, *, has_had_peers: bool) -> None:
         """Count a join that begins."""
         self.joins += 1
-        if self.stage is Stage.NEW:
-            self.stage = Stage.SETTLED if has_had_peers else Stage.JOINING
+        if self.stage is StartStage.NEW:
+            self.stage = StartStage.SETTLED if has_had_peers else StartStage.JOINING
 
     def end_join(self) -> None:
         """Count a join that has ended. The rounds that follow come in quick succession."""
         self.joins -= 1
         self._pause = FIRST_ROUND_SECONDS
-        if self.stage is Stage.JOINING:
-            self._wait_until = max([self._wait_until, *(p.wait_until for p in self._all_places())])
+        if self.stage is StartStage.JOINING:
+            # A new member that has joined a waiting one waits as long.
+            for place in self._all_places():
+                self._wait_until = max(self._wait_until, place.wait_until)
 
     def doubts(self, *, is_established: bool) -> list[Place]:
         """Return the places to search before the member is ready: they may refuse it.
 
         A join stops at its first success, which may be another member with the same wrong key.
         """
-        due = self._open_places(is_established=is_established)
-        return [each for each in due if each.refusals or each.is_unsure]
+        places = self._open_places(is_established=is_established)
+        return [place for place in places if place.refusals or place.is_unsure]
 
     def conclude(self) -> None:
         """End the start, unless another join has begun."""
         if not self.joins:
-            self.stage = Stage.SETTLED
+            self.stage = StartStage.SETTLED
 
     # -- rounds -------------------------------------------------------------------------
 
     def due(self, now: float, *, is_established: bool) -> list[Place]:
         """Return the places that the next round should search."""
         places = self._open_places(is_established=is_established)
-        return [each for each in places if each.pending or each.prober.is_rested(now)]
+        # The limit on packets is for places where no process is known.
+        return [place for place in places if place.pending or place.prober.is_rested(now)]
 
     def _open_places(self, *, is_established: bool) -> list[Place]:
-        # The engine retries a seed with a port, so only a refusal is worth looking for there. A
-        # join that is under way will find it, and a second dial would add to a slow seed's load.
-        is_alone = not self.joins and not (self._peers.remote and is_established)
-        return [
-            each
-            for each in self._all_places()
-            if (each.refusals or (self._can_search and (each.port is None or is_alone)))
-            and self._peers.table.local.address != (each.host, each.port)
-            and self._is_open(each)
-        ]
+        """Return the places where a search may still find a member, or the end of a refusal."""
+        # The engine retries a seed with a port, so only a refusal is worth looking for there. That
+        # matters only to a member that would give way. A join that is under way will find the
+        # refusal itself, and a second dial would add to a slow seed's load.
+        is_secure = bool(self._peers.remote) and is_established
+        searches_single_ports = not is_secure and not self.joins
+
+        places: list[Place] = []
+        for place in self._all_places():
+            is_searchable = self._can_search and (place.port is None or searches_single_ports)
+            if not (is_searchable or place.refusals):
+                continue
+            is_this_member = self._peers.table.local.address == (place.host, place.port)
+            if not is_this_member and self._is_open(place):
+                places.append(place)
+        return places
 
     def _is_open(self, place: Place) -> bool:
-        # A new process finds those of its own host by itself, but the host's address may change.
-        is_wanted = place.is_seed or place.name is not None
-        is_found = self._peers.is_member_at(place, place.port, place.name)
-        return bool(place.pending) or (is_wanted and not is_found)
+        """Return whether a place has a process to follow up on, or lacks an expected member."""
+        if place.pending:
+            return True
+        # A new process finds those of its own host by itself, so that host needs no rounds. But if
+        # a neighbour that was met there is lost, the host's address may have changed.
+        expects_member = place.is_seed or place.name is not None
+        return expects_member and not self._peers.is_member_at(place, place.port, place.name)
 
     def take_turns(self, due: Iterable[Place]) -> list[Place]:
         """Return the places of the next round, which then go to the back of the line."""
+        idle = [place for place in due if not place.is_busy]
         # Refusals come first, because they must be seen again before they expire.
-        chosen = sorted((each for each in due if not each.is_busy), key=lambda p: not p.refusals)
-        for place in (chosen := chosen[:PLACES_PER_ROUND]):
-            if self._places.get(key := (place.host, place.port)) is place:
+        idle.sort(key=lambda place: not place.refusals)
+        chosen = idle[:PLACES_PER_ROUND]
+        for place in chosen:
+            key = place.host, place.port
+            if self._places.get(key) is place:  # the own host is not in the line
                 self._places[key] = self._places.pop(key)
         return chosen
 
     def next_pause(self) -> float:
-        """Return the seconds until the next round."""
-        is_refused = self.standing.gives_way or any(each.refusals for each in self._all_places())
-        if not (self._can_search or is_refused):
+        """Return the seconds until the next round, and lengthen the pause after that."""
+        is_refused = self.standing.gives_way or any(place.refusals for place in self._all_places())
+        if not self._can_search and not is_refused:
             return math.inf
-        # No peer can end this member's refusal for it.
-        sharing = 1 if self.standing.gives_way else max(1, self._peers.table.active / 2)
-        usual = min(ROUND_SECONDS * sharing, ROUND_SECONDS_MAX) * self.rng.uniform(0.5, 1.5)
-        pause, self._pause = min(self._pause, usual), min(2 * self._pause, 2 * ROUND_SECONDS_MAX)
+        # Members share the rounds, but each has to see for itself that its refusal has ended.
+        slowdown = 1 if self.standing.gives_way else max(1, self._peers.table.active / 2)
+        mean = min(ROUND_SECONDS * slowdown, ROUND_SECONDS_MAX)
+        pause = min(self._pause, mean * self.rng.uniform(0.5, 1.5))
+        # The doubling ends above the longest usual pause, so that it has no effect from then on.
+        self._pause = min(2 * self._pause, 2 * ROUND_SECONDS_MAX)
         return pause
 
     # -- refusals -----------------------------------------------------------------------
 
     def find_refusal(self, established_seconds: float | None, now: float) -> Refusal | None:
-        """Return a refusal by a member that was there first, preferably a certain one."""
+        """Forget old refusals. Return one by a member that was there first, if possible a certain
+        one. ``established_seconds`` is this member's age, or None while it is starting.
+        """
+        self._forget_old_refusals(now)
+        outranking = [
+            refusal
+            for place in self._all_places()
+            for refusal in place.refusals.values()
+            if refusal.outranks(established_seconds, now)
+        ]
+        return max(outranking, key=lambda refusal: refusal.is_certain, default=None)
+
+    def _forget_old_refusals(self, now: float) -> None:
         # One lost datagram must not end a refusal, but a vanished host must.
         oldest = now - self._config.floor_stalled - self._config.stream_timeout
-        found: list[Refusal] = []
         for place in self._all_places():
-            place.refusals = {p: r for p, r in place.refusals.items() if r.seen_at >= oldest}
-            found += [r for r in place.refusals.values() if r.outranks(established_seconds, now)]
-        return max(found, key=lambda each: each.is_certain, default=None)
+            place.refusals = {
+                port: refusal
+                for port, refusal in place.refusals.items()
+                if refusal.seen_at >= oldest
+            }
 
     def wait_seconds(self, now: float) -> int:
         """Return the seconds for which this member may not found a cluster."""
@@ -217,15 +265,18 @@ class Finding:
     def judge(self, refusal: Refusal | None, now: float, *, is_supported: bool) -> None:
         """Set the standing. ``is_supported`` says that this member or one of its peers is ready."""
         if is_supported and self._peers.table.active > 1:
-            self.standing = Standing.SPLIT
+            # This is a working cluster, which an outsider must not be able to stop.
+            self.standing = Standing.ACCEPTED if refusal is None else Standing.SPLIT
             self._wait_until = -math.inf
         elif refusal is not None and refusal.is_certain:
             self.standing = Standing.REFUSED
-            if refusal.is_lasting:
+            if refusal.is_lasting:  # it must not take over while the refusing cluster restarts
                 self._wait_until = max(self._wait_until, refusal.seen_at + RESTART_SECONDS)
+        elif self.wait_seconds(now):
+            self.standing = Standing.WAITING
+        elif refusal is not None:
+            self.standing = Standing.REFUSED  # until the next dial settles it; there is no advice
         else:
-            self.standing = Standing.WAITING if self.wait_seconds(now) else Standing.REFUSED
-        if refusal is None and self.standing is not Standing.WAITING:
             self.standing = Standing.ACCEPTED
         self._refusal = refusal
 
@@ -247,11 +298,11 @@ class Finding:
     @property
     def hold(self) -> str | None:
         """Return why the standing keeps this member from being ready, or None if it does not."""
-        return (
-            (self.advice or (self._refusal and self._refusal.text))
-            if self.standing.gives_way
-            else None
-        )
+        if not self.standing.gives_way:
+            return None
+        if advice := self.advice:
+            return advice
+        return None if self._refusal is None else self._refusal.text
 
     def record_refusing(self, host: str, now: float) -> None:
         """Record that a process of this cluster on a host says that it cannot join this member."""
@@ -259,7 +310,9 @@ class Finding:
 
     def describe_refusing(self, now: float) -> str | None:
         """Return a sentence on the processes that cannot join this member, if there are any."""
-        hosts = sorted(host for host, at in self._refusing.items() if now < at + REFUSING_SECONDS)
+        hosts = sorted(
+            host for host, heard_at in self._refusing.items() if now < heard_at + REFUSING_SECONDS
+        )
         if not hosts:
             return None
         return (

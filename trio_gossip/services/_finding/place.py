@@ -48,6 +48,7 @@ class Setback(Enum):
     REJECTED = auto()
     """Keys or certificates do not match, or it has refused the join."""
     OTHER_CLUSTER = auto()
+    """It has said that it belongs to another cluster."""
 
     @property
     def is_rejection(self) -> bool:
@@ -84,18 +85,27 @@ class Refusal(NamedTuple):
 
     def outranks(self, established_seconds: float | None, now: float) -> bool:
         """Return whether the refusing member was there first, so that this member is the one to
-        give way.
+        give way. ``established_seconds`` is this member's age, or None while it is starting.
         """
         if established_seconds is None:
             return True
-        since = self.established_at
-        return self.is_certain and since is not None and since < now - established_seconds
+        # A member that is ready gives way only on proof: a certain refusal, and a known age.
+        if not self.is_certain or self.established_at is None:
+            return False
+        return self.established_at < now - established_seconds
 
 
 class _Backoff(NamedTuple):
+    """The pause after a failed dial. It applies only to the process with this token."""
+
     token: bytes | None
     pause: float
     until: float
+
+
+def _token_of(beacon: Beacon | None) -> bytes | None:
+    """Return what identifies a process. Silent processes cannot be told apart."""
+    return None if beacon is None else beacon.token
 
 
 @attrs.define(eq=False)
@@ -106,7 +116,8 @@ class Place:
         host: An IP address.
         port: The only port, or None for all ports that members choose from.
         is_seed: False for this member's own host, which is searched without being asked for.
-        name: The member that last responded here. It may advertise another address.
+        name: The member that last responded here. It may advertise another address. An empty name
+            matches no member, and makes the rounds search the own host although it is no seed.
         unanswered: The ports that are in use, but whose processes are neither joined nor known to
             be strangers.
         refusals: The current refusals, by port.
@@ -116,6 +127,7 @@ class Place:
             dialled yet, or a process there has rejected the last dial.
         has_busy_member: Whether a process that seems to be of this cluster does not respond.
         wait_until: Until when a member that was joined here waits for a cluster that refused it.
+        prober: Plans the surveys.
     """
 
     host: str
@@ -149,14 +161,17 @@ class Place:
 
     def is_ours(self, port: int, beacon: Beacon, *, is_named: bool) -> bool:
         """Return whether the process that sent a beacon is to be joined."""
-        if beacon.kinship is Kinship.OTHER or port not in (ports := self.ports):
+        if beacon.kinship is Kinship.OTHER or port not in self.ports:
             return False
-        # A program may have chosen a port of the wide range for a cluster that must stay apart, so
-        # only there is a missing name or a fixed port a reason to keep away.
-        if port in ports[: 1 if self.is_seed else seeds.NEAR_PORTS]:
+        # On the usual ports, any process is joined whose cluster name does not rule it out.
+        usual_ports = self.ports[:1] if self.is_seed else self.ports[: seeds.NEAR_PORTS]
+        if port in usual_ports:
             return True
-        is_meant = beacon.is_automatic or (is_named and self.is_seed)
-        return beacon.kinship is Kinship.SAME and is_meant
+        # A program may have chosen one of the other ports for a cluster that must stay apart. So
+        # the names must match, and a fixed port counts only with a cluster name, on a seed's host.
+        if beacon.kinship is not Kinship.SAME:
+            return False
+        return beacon.is_automatic or (is_named and self.is_seed)
 
     def record_survey(
         self,
@@ -167,9 +182,10 @@ class Place:
     ) -> None:
         """Record the responses of a survey, and the ports that were silent or closed."""
         self.unanswered = (self.unanswered - {*beacons, *closed}) | {*silent}
-        for port in closed:
+        for port in closed:  # the process has ended, and its successor starts afresh
             self._backoffs.pop(port, None)
             self.refusals.pop(port, None)
+        # A refusal lasts for as long as a ready member of this cluster responds on its port.
         for port in self.refusals.keys() & beacons.keys():
             if beacons[port].is_established_kin:
                 self.refusals[port] = self.refusals[port]._replace(seen_at=now)
@@ -179,9 +195,12 @@ class Place:
     def may_dial(self, port: int, beacon: Beacon | None, now: float) -> bool:
         """Return whether a process is due for an attempt. Another process on the port always is."""
         backoff = self._backoffs.get(port)
-        return backoff is None or backoff.token != (beacon and beacon.token) or now >= backoff.until
+        if backoff is None or backoff.token != _token_of(beacon):
+            return True
+        return now >= backoff.until
 
     def _can_refuse(self, beacon: Beacon, *, is_named: bool) -> bool:
+        """Return whether a failure to join the sender of a beacon counts as a refusal."""
         # Two programs without a cluster name that merely share a host need not be one cluster.
         return beacon.is_established_kin and (is_named or self.is_seed)
 
@@ -209,31 +228,48 @@ class Place:
     ) -> None:
         """Record that a process could not be joined. ``beacon`` is None if it was silent."""
         setback = setback_of(error)
-        text = str(error)
         self.unanswered.add(port)
         if setback is Setback.BUSY:
             self.refusals.pop(port, None)
             return
-        # The user has to hear of a seed with a port in another cluster, but that is no refusal.
-        is_rejection = setback is Setback.REJECTED or (setback.is_rejection and not self.port)
-        is_lasting = is_rejection and not isinstance(error, NameTakenError)
-        token = beacon and beacon.token
-        before = self._backoffs.get(port)
-        pause = 2 * before.pause if before and before.token == token else REDIAL_SECONDS
-        if before and before.token == token and now < before.until and setback is Setback.PASSING:
+
+        token = _token_of(beacon)
+        previous = self._backoffs.get(port)
+        if previous is None or previous.token != token:
+            pause = REDIAL_SECONDS
+        elif setback is Setback.PASSING and now < previous.until:
             return  # a join has tried again at once, which proves no more than the first time
-        pause = min(pause, REDIAL_SECONDS_MAX)
+        else:
+            pause = min(2 * previous.pause, REDIAL_SECONDS_MAX)
         is_repeated = pause > REDIAL_SECONDS
-        is_namesake = is_named and beacon is not None and beacon.kinship is Kinship.SAME
+
+        is_rejected = self._counts_as_rejection(setback)
+        # A conflict of names ends with the process that has the name. A wrong key outlasts it.
+        is_lasting = is_rejected and not isinstance(error, NameTakenError)
         if beacon is not None and self._can_refuse(beacon, is_named=is_named):
-            since = now - beacon.established_ms / 1000
-            self.refusals[port] = Refusal(text, since, now, is_rejection or is_repeated, is_lasting)
-        elif is_rejection and beacon is None:
+            # A single failed dial may only mean that the member has just ended.
+            is_certain = is_rejected or is_repeated
+            established_at = now - beacon.established_ms / 1000
+            self.refusals[port] = Refusal(str(error), established_at, now, is_certain, is_lasting)
+        elif is_rejected and beacon is None:
             if self.port is None:
                 pause = STRANGER_SECONDS
-            else:  # the user has named this very process
-                self.refusals[port] = Refusal(text, None, now, is_repeated, is_lasting)
-        elif is_rejection and is_repeated and not (self.is_seed or is_namesake):
-            pause = math.inf  # another program that only shares the host
+            else:
+                # The user has named this very process. Without a beacon it may be of another
+                # cluster, so one rejection is not yet certain.
+                self.refusals[port] = Refusal(str(error), None, now, is_repeated, is_lasting)
+        elif is_rejected and is_repeated and self._only_shares_host(beacon, is_named=is_named):
+            pause = math.inf  # or the two would dial each other for ever, and fill their logs
             self.unanswered.discard(port)
         self._backoffs[port] = _Backoff(token, pause, now + pause)
+
+    def _counts_as_rejection(self, setback: Setback) -> bool:
+        if setback is Setback.OTHER_CLUSTER:
+            # The user has to hear of a seed with a port in another cluster, but that is no refusal.
+            return not self.port
+        return setback is Setback.REJECTED
+
+    def _only_shares_host(self, beacon: Beacon | None, *, is_named: bool) -> bool:
+        """Return whether neither a seed nor a cluster name ties a process to this member."""
+        has_same_name = is_named and beacon is not None and beacon.kinship is Kinship.SAME
+        return not self.is_seed and not has_same_name

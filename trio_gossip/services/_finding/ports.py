@@ -6,7 +6,8 @@ workers have the ports from the ``n``-th on, so one of them is on a *rung*: the 
 fourth or eighth port after the first, and so on. A slow sweep finds all others.
 
 A host without a member gets at most 25 packets in the first ``FRUGAL_SECONDS``: 12 for the first
-survey, or up to 19 if it drops them at first, and one for each poll.
+survey, or up to 19 if it drops them at first, and one for each *poll*, which is what a round
+sends in that time.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from enum import Enum, auto
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip._model import seeds
-from trio_gossip.services._finding.survey import Plan, Survey
+from trio_gossip.services._finding.survey import Survey, SurveyPlan
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -38,10 +39,10 @@ SWEEP_PORTS: Final = 16
 _RUNGS: Final = (1, 2, 4, 8, 16, 32, 64, 128)
 
 
-class Seen(Enum):
+class FirstPort(Enum):
     """What the first port of a host has shown."""
 
-    NOTHING = auto()
+    UNKNOWN = auto()
     """The host has not responded. Once it does, its members may be on any port."""
     CLOSED = auto()
     """The next process to start there takes this port."""
@@ -54,28 +55,35 @@ class Prober:
 
     Args:
         port: The only port, or None for all ports that members choose from.
+
+    Attributes:
+        ports: The ports of the place, in the order in which members take them.
     """
 
     def __init__(self, port: int | None) -> None:
         self.ports = seeds.member_ports() if port is None else [port]
-        self._is_host = port is None
-        self.seen = Seen.NOTHING
-        self._first_at = math.inf
-        self._last_at = -math.inf
-        self._rounds = 0
+        self._is_whole_host = port is None
+        self._first_port = FirstPort.UNKNOWN
+        self._first_survey_at = math.inf
+        self._last_survey_at = -math.inf
+        self._surveys = 0
 
     def is_rested(self, now: float) -> bool:
         """Return whether a place without a known process may be surveyed again."""
-        age = self._last_at - self._first_at
-        return not self._is_frugal(now) or now - self._last_at >= min(age, POLL_SECONDS)
+        if not self._is_frugal(now):
+            return True
+        # Waiting as long as all earlier surveys took doubles the pause each time.
+        pause = min(self._last_survey_at - self._first_survey_at, POLL_SECONDS)
+        return now - self._last_survey_at >= pause
 
     def _is_frugal(self, now: float) -> bool:
-        return self._first_at <= now < self._first_at + FRUGAL_SECONDS
+        """Return whether the first survey has been made, less than ``FRUGAL_SECONDS`` ago."""
+        return self._first_survey_at <= now < self._first_survey_at + FRUGAL_SECONDS
 
     def plan(
         self, pending: Sequence[int], signposts: Sequence[int], now: float, timeout: float | None
-    ) -> Plan:
-        """Return the plan for a seed.
+    ) -> SurveyPlan:
+        """Count a survey of a seed, and return its plan.
 
         Args:
             pending: Ports with a process that has to be followed up on.
@@ -83,33 +91,55 @@ class Prober:
             now: The current time.
             timeout: Seconds for which a join waits, or None for a round.
         """
+        is_join = bool(timeout)
+        is_routine = not is_join and not pending
+        is_poll = is_routine and self._is_frugal(now)
+        self._first_survey_at = min(self._first_survey_at, now)
+        self._last_survey_at = now
+        self._surveys += 1
+
         first = self.ports[0]
-        is_poll = self._is_frugal(now) and not (timeout or pending)
-        self._first_at, self._last_at = min(self._first_at, now), now
-        self._rounds += 1
-        plan = Plan(timeout or KNOCK_SECONDS, [[*dict.fromkeys([*pending, first])]], first)
-        plan = plan._replace(is_patient=not timeout)
-        if not self._is_host:  # the engine retries a seed with a port
-            return plan if timeout or pending else plan._replace(knock=None)
-        connected = {*self.ports[: seeds.NEAR_PORTS], *signposts, *pending}
-        plan = plan._replace(connected=connected, signposts=signposts, ports=self.ports)
-        if timeout or self.seen is Seen.NOTHING:
-            rungs = [self.ports[number] for number in _RUNGS if number < len(self.ports)]
+        plan = SurveyPlan(
+            timeout=timeout or KNOCK_SECONDS,
+            batches=[list(dict.fromkeys([*pending, first]))],
+            knock=first,
+            awaits_late_beacons=not is_join,
+        )
+        if not self._is_whole_host:
+            # The engine dials a seed with a port anyway, so a routine round only queries it.
+            return plan._replace(knock=None) if is_routine else plan
+
+        plan = plan._replace(
+            # Members without beacons are on the near ports, and only a connection reveals them.
+            connect_ports={*self.ports[: seeds.NEAR_PORTS], *signposts, *pending},
+            signposts=signposts,
+            member_ports=self.ports,
+        )
+        # A host that is new or has come back gets the search of a join. After reloads its members
+        # may be on far ports only, which the sweep would take long to reach.
+        if is_join or self._first_port is FirstPort.UNKNOWN:
+            rungs = [self.ports[index] for index in _RUNGS if index < len(self.ports)]
             plan = plan._replace(waves=[signposts, rungs], is_thorough=True)
         elif not is_poll:
             plan = plan._replace(waves=[[*signposts, *self._sweep()]])
         return self._poll(plan, signposts) if is_poll else plan
 
-    def _poll(self, plan: Plan, signposts: Sequence[int]) -> Plan:
-        """Cut a plan down to the packet that is most likely to find a newcomer."""
-        query = plan._replace(knock=None)
-        knock = plan._replace(batches=())
-        if self.seen is Seen.NOTHING:  # a firewall may pass only one protocol
-            return query if self._rounds % 2 else knock
-        # Two polls in three try the likely way, and the third makes up for a lost packet.
-        if (self.seen is Seen.CLOSED) is bool(self._rounds % 3):
-            return knock if self.seen is Seen.CLOSED else query
-        return knock._replace(knock=signposts[self._rounds // 3 % len(signposts)])
+    def _poll(self, plan: SurveyPlan, signposts: Sequence[int]) -> SurveyPlan:
+        """Cut the start of a plan down to the packet that is most likely to find a newcomer."""
+        query_first_port = plan._replace(knock=None)
+        knock_first_port = plan._replace(batches=())
+        if self._first_port is FirstPort.UNKNOWN:  # a firewall may pass only one protocol
+            return query_first_port if self._surveys % 2 == 1 else knock_first_port
+
+        # Two polls in three try the likely way, and the third makes up for a lost packet. A
+        # newcomer takes the first port if that is free. Otherwise only a signpost tells of it.
+        is_third = self._surveys % 3 == 0
+        if self._first_port is FirstPort.CLOSED and not is_third:
+            return knock_first_port
+        if self._first_port is FirstPort.IN_USE and is_third:
+            return query_first_port
+        signpost = signposts[self._surveys // 3 % len(signposts)]
+        return plan._replace(batches=(), knock=signpost)
 
     def plan_nearby(
         self,
@@ -117,38 +147,48 @@ class Prober:
         signposts: Sequence[int],
         is_taken: Callable[[int], bool],
         timeout: float | None,
-    ) -> Plan:
-        """Return the plan for this member's own host, whose ports it tests without a packet."""
-        self._rounds += 1
-        ports = sorted({*pending, *(self.ports if timeout else [self.ports[0], *self._sweep()])})
-        taken = [port for port in ports if is_taken(port)]
-        return Plan(
-            timeout or KNOCK_SECONDS,
-            [each for each in (taken[: seeds.NEAR_PORTS], taken[seeds.NEAR_PORTS :]) if each],
-            waves=[signposts] if taken or not timeout else [],
-            connected=signposts,
+    ) -> SurveyPlan:
+        """Count a survey of this member's own host, and return its plan.
+
+        ``is_taken`` tests a port without a packet, so a join can afford to test all of them. See
+        :meth:`plan` for the other arguments.
+        """
+        is_join = bool(timeout)
+        self._surveys += 1
+        candidates = self.ports if is_join else [self.ports[0], *self._sweep()]
+        tested = sorted({*pending, *candidates})
+        taken = [port for port in tested if is_taken(port)]
+        batches = [taken[: seeds.NEAR_PORTS], taken[seeds.NEAR_PORTS :]]
+        # A join that finds all ports free knows that it is alone. Otherwise a signpost may name a
+        # port that was not tested, or show that a silent process is of this cluster.
+        is_alone = is_join and not taken
+        return SurveyPlan(
+            timeout=timeout or KNOCK_SECONDS,
+            batches=[batch for batch in batches if batch],
+            waves=[] if is_alone else [signposts],
+            connect_ports=signposts,
             signposts=signposts,
-            ports=self.ports,
-            is_thorough=bool(timeout),
-            listening=taken,
-            closed={*ports} - {*taken, *signposts},
+            member_ports=self.ports,
+            is_thorough=is_join,
+            known_open=taken,
+            known_closed={*tested} - {*taken, *signposts},
         )
 
     def _sweep(self) -> list[int]:
-        """Return the next few of the ports that all builds take, and of the others."""
+        """Return the next few of the near ports, which all builds take, and of the far ones."""
         near = self.ports[1 : seeds.NEAR_PORTS]
         far = self.ports[seeds.NEAR_PORTS :]
-        parts = ((near, SWEEP_PORTS // 4), (far, 3 * SWEEP_PORTS // 4))
-        return [
-            ports[(self._rounds * count + offset) % len(ports)]
-            for ports, count in parts
-            for offset in range(min(count, len(ports)))
-        ]
+        return [*self._next_of(near, SWEEP_PORTS // 4), *self._next_of(far, 3 * SWEEP_PORTS // 4)]
+
+    def _next_of(self, ports: Sequence[int], count: int) -> list[int]:
+        """Return ``count`` of the ports. Each survey continues the last one's, round and round."""
+        start = self._surveys * count
+        return [ports[(start + offset) % len(ports)] for offset in range(min(count, len(ports)))]
 
     def record(self, survey: Survey) -> None:
         """Record what a survey has shown of the first port."""
         first = self.ports[0]
         if first in survey.beacons or first in survey.silent:
-            self.seen = Seen.IN_USE
-        elif survey.plan.knock == first:
-            self.seen = Seen.CLOSED if survey.is_reachable else Seen.NOTHING
+            self._first_port = FirstPort.IN_USE
+        elif survey.plan.knock == first:  # a query without a response would prove nothing
+            self._first_port = FirstPort.CLOSED if survey.is_reachable else FirstPort.UNKNOWN

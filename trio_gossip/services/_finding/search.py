@@ -15,10 +15,10 @@ from trio_gossip._model.events import JoinResult
 from trio_gossip._model.failures import DialFailure
 from trio_gossip.codec._beacon import Beacon, Kinship
 from trio_gossip.services._finding.place import Place, Setback, setback_of
-from trio_gossip.services._finding.survey import Plan, Survey
+from trio_gossip.services._finding.survey import Survey, SurveyPlan
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
     from trio_gossip.services._finding.peers import Peers
 
@@ -31,7 +31,7 @@ It is probably a paused process of another application. Later rounds dial it aga
 """
 
 
-class Step(Enum):
+class SearchStep(Enum):
     """The state of a search."""
 
     SURVEYING = auto()
@@ -55,16 +55,19 @@ class Search:
         is_join: Whether to exchange tables even with a known member, and to ignore pauses.
     """
 
-    def __init__(self, place: Place, peers: Peers, plan: Plan, *, is_join: bool) -> None:
+    def __init__(self, place: Place, peers: Peers, plan: SurveyPlan, *, is_join: bool) -> None:
         self._place = place
         self._peers = peers
         self._is_join = is_join
-        self.step = Step.SURVEYING
+        self.step = SearchStep.SURVEYING
         self.survey = Survey(plan, self._is_enough)
         self.deadline = math.inf
-        self._found: list[int] = []
+        self._candidates: list[int] = []
+        """The ports at which processes of this cluster have responded, and still await a turn."""
         self._silent: list[int] = []
+        """The silent ports that were chosen for a dial."""
         self._own_port: int | None = None
+        """The port at which this very member has responded."""
         self._dialling: set[int] = set()
         self._results: list[JoinResult] = []
 
@@ -81,20 +84,22 @@ class Search:
 
     @property
     def _has_joined(self) -> bool:
-        return any(each.joined for each in self._results)
+        return any(result.joined for result in self._results)
 
     @property
-    def _has_woken(self) -> bool:
-        """Return whether a silent process has been joined."""
-        return any(each.address and each.address.port in self._silent for each in self._results)
+    def _has_joined_silent(self) -> bool:
+        # Only the result of a successful dial has an address.
+        addresses = [result.address for result in self._results if result.address is not None]
+        return any(address.port in self._silent for address in addresses)
 
     @property
     def has_led_home(self) -> bool:
-        """Return whether an address of no interface here has led to this member's own host."""
+        """Return whether a virtual address has led to this member's own host."""
         peers = self._peers
         beacons = self.survey.beacons.values()
-        is_home = self._has_joined or any(map(peers.name_of, beacons))
-        return is_home and not (peers.remote or peers.is_own(self._place.host))
+        has_met_member = self._has_joined or any(peers.name_of(beacon) for beacon in beacons)
+        # If no other host is known, that member is on this one, although the address is not.
+        return has_met_member and not peers.remote and not peers.is_own(self._place.host)
 
     @property
     def is_contradictory(self) -> bool:
@@ -102,124 +107,187 @@ class Search:
 
         It may have ended in between, or a virtual address has led to two different hosts.
         """
-        failures = [getattr(each.error, "failure", None) for each in self._results]
+        failures = [getattr(result.error, "failure", None) for result in self._results]
         return DialFailure.REFUSED in failures and not self._has_joined
+
+    # -- steps --------------------------------------------------------------------------
 
     def advance(self, now: float) -> list[int]:
         """Go on as far as possible, and return the ports to dial."""
-        if self.step is Step.SURVEYING:
+        if self.step is SearchStep.SURVEYING:
             self._read_survey(now)
-        if self.step is Step.DIALLING_SILENT and (self._has_woken or now >= self.deadline):
-            self._dialling.clear()
+        is_dialling_silent = self.step is SearchStep.DIALLING_SILENT
+        if is_dialling_silent and (self._has_joined_silent or now >= self.deadline):
+            self._dialling.clear()  # the other silent processes may never respond
             self.deadline = math.inf
-        ports: list[int] = []
-        while not (self._dialling or self.step is Step.DONE):
-            ports = [port for port in self._next_ports(now) if self._start_dial(port, now)]
-        return ports
+
+        started: list[int] = []
+        while not self._dialling and self.step is not SearchStep.DONE:
+            for port in self._take_next_ports(now):
+                beacon = self.survey.beacons.get(port)
+                if self._is_join or self._place.may_dial(port, beacon, now):
+                    self._start_dial(port, beacon, now)
+                    started.append(port)
+        return started
 
     def _read_survey(self, now: float) -> None:
+        """Pass the survey's results on to the place, and line up the processes to dial."""
         place = self._place
         survey = self.survey
         is_named = self._peers.is_named
         # The response of this very host at a virtual address says nothing about the others there.
-        names = {port: self._peers.name_of(beacon) for port, beacon in survey.beacons.items()}
-        beacons = {p: b for p, b in survey.beacons.items() if not self._is_astray(names[p])}
-        place.record_survey(beacons, survey.silent, survey.closed, now)
+        telling = {
+            port: beacon for port, beacon in survey.beacons.items() if not self._is_astray(beacon)
+        }
+        place.record_survey(telling, survey.silent, survey.closed, now)
         place.prober.record(survey)
-        is_named_silent = not set(survey.signposted.values()).isdisjoint(survey.silent)
-        place.has_busy_member = survey.has_silent_signpost or is_named_silent
-        found = {p: b for p, b in survey.beacons.items() if place.is_ours(p, b, is_named=is_named)}
-        # Established members come first: they know the others, and their refusal counts.
-        self._found = sorted(
-            found, key=lambda p: (-found[p].kinship, not found[p].established_ms, p)
-        )
-        self.step = Step.DIALLING
+        place.has_busy_member = survey.has_silent_signpost or self._is_any_signposted(survey.silent)
 
-    def _is_astray(self, name: str | None) -> bool:
+        def priority(port: int) -> tuple[int, bool, int]:
+            # The same cluster name comes first. Then come established members: they know the
+            # others, and their refusal counts.
+            beacon = survey.beacons[port]
+            return -beacon.kinship, not beacon.established_ms, port
+
+        ours = [
+            port
+            for port, beacon in survey.beacons.items()
+            if place.is_ours(port, beacon, is_named=is_named)
+        ]
+        self._candidates = sorted(ours, key=priority)
+        self.step = SearchStep.DIALLING
+
+    def _is_astray(self, beacon: Beacon) -> bool:
+        """Return whether a beacon comes from this member's host, although the place is another."""
+        name = self._peers.name_of(beacon)
         return name is not None and not self._peers.belongs_at(self._place, name)
 
-    def _next_ports(self, now: float) -> list[int]:
-        if self._found:
-            return [port] if self._wants(port := self._found.pop(0), now) else []
-        if self.step is Step.DIALLING:
-            survey = self.survey
-            self.step = Step.DIALLING_SILENT
-            self._silent = [port for port in survey.silent if self._wants_silent(port)]
-            is_named = not set(survey.signposted.values()).isdisjoint(self._silent)
-            if self._is_join and self._silent and survey.has_read_signposts and not is_named:
-                self.deadline = now + STRANGER_DIAL_SECONDS
-            return self._silent
+    def _is_any_signposted(self, ports: Iterable[int]) -> bool:
+        """Return whether a signpost has named one of the ports, which is then of this cluster."""
+        return any(port in self.survey.signposted.values() for port in ports)
+
+    def _take_next_ports(self, now: float) -> list[int]:
+        """Move on by one candidate or by one step, and return its ports, which may be none."""
+        if self._candidates:
+            return self._take_candidate(now)
+        if self.step is SearchStep.DIALLING:
+            return self._take_silent(now)
+
         self.deadline = math.inf
-        is_last = self.step is Step.DIALLING_SELF or self._results or not self._is_join
-        if self._own_port is not None and self._place.is_seed and not is_last:
-            self.step = Step.DIALLING_SELF
+        if self._own_port is not None and self._must_dial_self():
+            self.step = SearchStep.DIALLING_SELF
             return [self._own_port]
-        self.step = Step.DONE
+
+        self.step = SearchStep.DONE
         # A silent process that rejects a dial may just have woken up, and responds next time.
         self._place.is_unsure = bool(self._results) and setback_of(self._best().error).is_rejection
         return []
 
-    def _wants(self, port: int, now: float) -> bool:
-        """Return whether to dial a process of this cluster, and record it if not."""
-        place = self._place
+    def _take_candidate(self, now: float) -> list[int]:
+        """Return the port of the next process of this cluster, or record why it is not dialled."""
+        peers = self._peers
+        port = self._candidates.pop(0)
         beacon = self.survey.beacons[port]
-        name = self._peers.name_of(beacon)
-        if name == self._peers.table.local.name:
+        name = peers.name_of(beacon)
+        if name == peers.table.local.name:
             self._own_port = port
-        elif name is not None and (self._has_joined or not self._is_join):
+            return []
+
+        # A join exchanges tables once, even with a known member. A round only looks for new ones.
+        needs_exchange = self._is_join and not self._has_joined
+        if name is not None and not needs_exchange:
             self._record_joined(port, beacon, now)
-        elif sum(not each.joined for each in self._results) >= DIALS_MAX:
-            place.unanswered.add(port)
-        else:  # a member without a name adopts the first, which rules out all others
-            return beacon.kinship is Kinship.SAME or self._peers.is_named or not self._has_joined
-        return False
+            return []
+
+        failures = sum(not result.joined for result in self._results)
+        if failures >= DIALS_MAX:
+            self._place.unanswered.add(port)
+            return []
+
+        # A member without a cluster name adopts the first that it meets, which rules out the rest.
+        would_adopt_name = beacon.kinship is not Kinship.SAME and not peers.is_named
+        if would_adopt_name and self._has_joined:
+            return []
+        return [port]
+
+    def _take_silent(self, now: float) -> list[int]:
+        """Begin the step for the silent ports, and return those that are worth a dial."""
+        self.step = SearchStep.DIALLING_SILENT
+        needs_result = self._is_join and not self._results  # then even a known member is dialled
+        for port in self.survey.silent:
+            if not needs_result and self._peers.is_member_at(self._place, port):
+                self._place.record_joined(port)
+            elif self._wants_silent(port):
+                self._silent.append(port)
+
+        # A paused process of another application must not delay a join. It can be told from one of
+        # this cluster only if the signposts were reached.
+        are_strangers = self.survey.has_read_signposts and not self._is_any_signposted(self._silent)
+        if self._is_join and self._silent and are_strangers:
+            self.deadline = now + STRANGER_DIAL_SECONDS
+        return self._silent
 
     def _wants_silent(self, port: int) -> bool:
         """Return whether to dial a silent port: its member may be older, or UDP be blocked."""
-        place = self._place
-        if self._peers.is_member_at(place, port) and (self._results or not self._is_join):
-            place.record_joined(port)
+        if not self._place.dials_silent:
             return False
-        # If the survey has ended early, the process has had no time to respond.
-        is_member = port in (*place.ports[: seeds.NEAR_PORTS], *self.survey.signposted.values())
-        return is_member and place.dials_silent and not self.survey.is_found
+        if self.survey.is_found:  # it has ended early, so the process has had no time to respond
+            return False
+        is_near = port in self._place.ports[: seeds.NEAR_PORTS]  # where older members listen
+        return is_near or self._is_any_signposted([port])
 
-    def _start_dial(self, port: int, now: float) -> bool:
-        beacon = self.survey.beacons.get(port)
-        if not (self._is_join or self._place.may_dial(port, beacon, now)):
-            return False
-        if beacon is not None and self.step is Step.DIALLING:
+    def _must_dial_self(self) -> bool:
+        """Return whether the join of a seed has no result, unless this member dials itself."""
+        has_tried = self.step is SearchStep.DIALLING_SELF
+        return self._is_join and self._place.is_seed and not self._results and not has_tried
+
+    def _start_dial(self, port: int, beacon: Beacon | None, now: float) -> None:
+        # A member cannot refuse itself, and a silent process has not said whose it is.
+        if beacon is not None and self.step is SearchStep.DIALLING:
             self._place.record_attempt(port, beacon, now, is_named=self._peers.is_named)
         self._dialling.add(port)
-        return True
+
+    # -- results ------------------------------------------------------------------------
 
     def on_dial(self, port: int, result: JoinResult, now: float) -> None:
         """Handle the end of a dial."""
         self._dialling.discard(port)
-        # With the age from before the dial, each of two members that started close together would
-        # take the other for the younger one, and neither would give way.
-        place = self._place
-        beacon = self.survey.beacon_at(port, now)
-        if self.step is not Step.DIALLING_SELF and result.joined:
-            self._record_joined(port, beacon, now)
-        elif self.step is not Step.DIALLING_SELF:
-            place.record_failure(port, beacon, result.error, now, is_named=self._peers.is_named)
+        if self.step is not SearchStep.DIALLING_SELF:  # which says nothing about the place
+            # With the age from before the dial, each of two members that started close together
+            # would take the other for the younger one, and neither would give way.
+            beacon = self.survey.beacon_at(port, now)
+            if result.joined:
+                self._record_joined(port, beacon, now)
+            else:
+                is_named = self._peers.is_named
+                self._place.record_failure(port, beacon, result.error, now, is_named=is_named)
+        # Another cluster may share the host, and is no failure of this search.
         if setback_of(result.error) is not Setback.OTHER_CLUSTER:
             self._results.append(result)
 
     def _record_joined(self, port: int, beacon: Beacon | None, now: float) -> None:
         place = self._place
-        name = beacon and self._peers.name_of(beacon)
-        if beacon is not None and name is not None and beacon.wait_seconds:
+        if beacon is None:
+            place.record_joined(port)
+            return
+        name = self._peers.name_of(beacon)
+        # A member that waits for the cluster that refused it passes the wait on, or the two would
+        # found a second cluster together.
+        if name is not None and beacon.wait_seconds:
             place.wait_until = max(place.wait_until, now + beacon.wait_seconds)
         # At a virtual address, the dial may have reached another process than the query did.
-        if beacon is None or self._peers.belongs_at(place, name):
+        if self._peers.belongs_at(place, name):
             place.record_joined(port, name)
 
     def _best(self) -> JoinResult:
-        return min(
-            self._results, key=lambda r: (not isinstance(r.error, NameTakenError), not r.joined)
-        )
+        """Return the first conflict of names, else the first success, else the first error."""
+        for result in self._results:
+            if isinstance(result.error, NameTakenError):
+                return result
+        for result in self._results:
+            if result.joined:
+                return result
+        return self._results[0]
 
     def result(self, describe: Callable[[OSError], str]) -> JoinResult:
         """Return the most telling result, given a function that words a failed connection."""
@@ -227,9 +295,11 @@ class Search:
             return self._best()
         host = self._place.host
         survey = self.survey
-        reason = "timed out"
-        if strangers := len({*survey.beacons, *survey.silent} - {self._own_port}):
+        strangers = len({*survey.beacons, *survey.silent} - {self._own_port})
+        if strangers:
             reason = f"no member of this cluster responds there (other processes: {strangers})"
         elif error := survey.closed.get(self._place.ports[0]):
             reason = describe(error)
+        else:
+            reason = "timed out"
         return JoinResult(host, error=PeerUnreachableError(f"{host}: {reason}"))

@@ -35,19 +35,28 @@ NAMED_MAX: Final = 8
 """Maximum number of a name's addresses that a report lists. It counts the others."""
 
 
-def _phrase(text: str, targets: Sequence[Address]) -> str:
-    hosts = list(dict.fromkeys(each.host for each in targets if each.host not in text))
+def _phrase(seed: str, targets: Sequence[Address]) -> str:
+    """Return a seed as the user wrote it, followed by the hosts that this does not show."""
+    if not targets:
+        return f"{seed} (it does not resolve)"
+    hosts = list(dict.fromkeys(target.host for target in targets if target.host not in seed))
     if len(hosts) > NAMED_MAX:
         hosts[NAMED_MAX:] = [f"and {len(hosts) - NAMED_MAX} more"]
-    detail = ", ".join(hosts) if targets else "it does not resolve"
-    return f"{text} ({detail})" if detail else text
+    return f"{seed} ({', '.join(hosts)})" if hosts else seed
 
 
-def _phrases(targets: Iterable[tuple[str, Address | None]]) -> list[str]:
-    found: dict[str, list[Address]] = {}
-    for text, target in targets:
-        found.setdefault(text, []).extend(filter(None, [target]))
-    return [_phrase(*each) for each in found.items()]
+def _phrases(pairs: Iterable[tuple[str, Address | None]]) -> list[str]:
+    """Return one phrase for each seed among pairs of a seed and a target."""
+    targets_by_seed: dict[str, list[Address]] = {}
+    for seed, target in pairs:
+        targets = targets_by_seed.setdefault(seed, [])
+        if target is not None:
+            targets.append(target)
+    return [_phrase(seed, targets) for seed, targets in targets_by_seed.items()]
+
+
+def _is_ipv6(target: Address) -> bool:
+    return ":" in target.host
 
 
 def describe_vacancy(phrases: Sequence[str]) -> str:
@@ -66,17 +75,22 @@ def describe_silence(phrases: Sequence[str]) -> str:
     )
 
 
-class _State(Enum):
+class _HostState(Enum):
+    """Whether a member has ever been found on the host of a seed."""
+
     AWAITED = auto()
     VACANT = auto()
+    """None has, and that has been logged."""
     FOUND = auto()
 
 
 @attrs.define
 class _SeedHost:
+    """A host that a seed resolves to. ``is_local`` says that it is this member's machine."""
+
     added_at: float
     is_local: bool
-    state: _State = _State.AWAITED
+    state: _HostState = _HostState.AWAITED
 
 
 class Silence:
@@ -84,90 +98,131 @@ class Silence:
 
     def __init__(self, peers: Peers) -> None:
         self._peers = peers
-        self._since: dict[tuple[str, Address | None], float | None] = {}
+        self._silent_since: dict[tuple[str, Address | None], float | None] = {}
         """For each seed and target, since when it has been silent, or None if it is accounted for.
         The target of a name that has not resolved is None.
         """
         self._hosts: dict[str, _SeedHost] = {}
 
     def set_seeds(self, seeds: Mapping[str, Sequence[Address]], now: float) -> None:
-        """Replace the seeds, each with its targets."""
-        keys: list[tuple[str, Address | None]]
-        keys = [(text, each) for text, found in seeds.items() for each in found or (None,)]
-        self._since = {key: self._since.get(key, now) for key in keys}
-        hosts = (each.host for _, each in keys if each)
-        old = self._hosts
-        peers = self._peers
-        self._hosts = {h: old.get(h) or _SeedHost(now, peers.is_local(h)) for h in hosts}
-        if self._hosts.keys() - old.keys():  # a pod can join before DNS lists it
-            for member in peers.table.members():
+        """Replace the seeds, each with its targets. What is known of the remaining ones stays."""
+        pairs: list[tuple[str, Address | None]] = []
+        for seed, targets in seeds.items():
+            if targets:
+                pairs.extend((seed, target) for target in targets)
+            else:
+                pairs.append((seed, None))
+        self._silent_since = {pair: self._silent_since.get(pair, now) for pair in pairs}
+
+        hosts = [target.host for targets in seeds.values() for target in targets]
+        known = self._hosts
+        self._hosts = {
+            host: known.get(host) or _SeedHost(now, self._peers.is_local(host)) for host in hosts
+        }
+        if self._hosts.keys() - known.keys():  # a pod can join before DNS lists it
+            for member in self._peers.table.members():
                 self.record_member(member.address.host)
 
     def record_member(self, host: str) -> None:
         """Record that a member was seen, or was joined, at a host."""
         if host in self._hosts:
-            self._hosts[host].state = _State.FOUND
+            self._hosts[host].state = _HostState.FOUND
 
-    def _is(self, target: Address | None, state: _State) -> bool:
+    def _has_state(self, target: Address | None, state: _HostState) -> bool:
         return target is not None and self._hosts[target.host].state is state
+
+    # -- silent seeds -------------------------------------------------------------------
 
     def account_for(self, target: Address) -> None:
         """Record that a target has led to this member's own host, so that it is not silent."""
-        self._since |= {key: None for key in self._since if key[1] == target}
+        for seed, seed_target in self._silent_since:
+            if seed_target == target:
+                self._silent_since[seed, target] = None
 
     def lose_last_host(self, now: float, *, has_ended: bool) -> None:
         """Handle the loss of the last member on another host, which may be known to have ended."""
-        for text, target in self._since:
-            is_excused = has_ended and self._is(target, _State.FOUND)
-            self._since[text, target] = None if is_excused else now
+        for seed, target in self._silent_since:
+            # An end explains only the silence of a host that has had a member. One that has never
+            # responded may still be behind a firewall.
+            is_excused = has_ended and self._has_state(target, _HostState.FOUND)
+            self._silent_since[seed, target] = None if is_excused else now
 
     def silent(self, now: float) -> list[str]:
         """Return the seeds to report, each with its silent hosts if it is a name."""
-        return _phrases(
-            (text, target)
-            for (text, target), since in (() if self._peers.remote else self._since.items())
-            if since is not None and now >= since + GRACE_SECONDS
-            if not (target and self._is_here(target))
-        )
+        if self._peers.remote:
+            return []
+        pairs: list[tuple[str, Address | None]] = []
+        for (seed, target), since in self._silent_since.items():
+            if since is None or now < since + GRACE_SECONDS:
+                continue
+            if target is None or not self._is_here(target):
+                pairs.append((seed, target))
+        return _phrases(pairs)
+
+    # -- vacant seeds -------------------------------------------------------------------
 
     def overdue(self, now: float) -> list[tuple[str, Address]]:
         """Return the seeds and targets that become vacant unless one more attempt succeeds."""
-        awaited = self._elsewhere(_State.AWAITED)
-        return [(s, t) for s, t in awaited if now >= self._hosts[t.host].added_at + VACANT_SECONDS]
+        return [
+            (seed, target)
+            for seed, target in self._elsewhere(_HostState.AWAITED)
+            if now >= self._hosts[target.host].added_at + VACANT_SECONDS
+        ]
 
     def mark_vacant(self, tried: Sequence[tuple[str, Address]]) -> list[str]:
         """Mark those of these targets that still have had no member, and return their seeds."""
-        vacant = [each for each in self._elsewhere(_State.AWAITED) if each in tried]
-        for _, target in vacant:
-            self._hosts[target.host].state = _State.VACANT
+        vacant = [pair for pair in self._elsewhere(_HostState.AWAITED) if pair in tried]
+        for _seed, target in vacant:
+            self._hosts[target.host].state = _HostState.VACANT
         return _phrases(vacant)
 
     def vacant(self) -> list[str]:
         """Return the vacant seeds, and the names that have never resolved."""
-        unresolved = [key for key in self._since if key[1] is None and self._peers.remote]
-        return _phrases([*self._elsewhere(_State.VACANT), *unresolved])
+        if not self._peers.remote:  # then they are reported as silent
+            return []
+        unresolved = [(seed, None) for seed, target in self._silent_since if target is None]
+        return _phrases([*self._elsewhere(_HostState.VACANT), *unresolved])
 
-    def _elsewhere(self, state: _State) -> list[tuple[str, Address]]:
+    def _elsewhere(self, state: _HostState) -> list[tuple[str, Address]]:
         """Return the targets on other hosts that are in a state, if another host is known."""
-        keys = [(text, target) for text, target in self._since if target and self._peers.remote]
-        # A name may list each host under both IP versions, of which the members use only one.
-        is_ipv6 = {text: ":" in t.host for text, t in keys if self._is(t, _State.FOUND)}
-        return [
-            (text, target)
-            for text, target in keys
-            if self._is(target, state) and not self._is_here(target)
-            if is_ipv6.get(text) in (None, ":" in target.host)
-        ]
+        if not self._peers.remote:
+            return []
+        resolved = [(seed, target) for seed, target in self._silent_since if target is not None]
+        # A name may list each host under both IP versions, of which the members use only one. Once
+        # a member has been found through a seed, the targets of the other version do not count.
+        uses_ipv6 = {
+            seed: _is_ipv6(target)
+            for seed, target in resolved
+            if self._has_state(target, _HostState.FOUND)
+        }
+        pairs: list[tuple[str, Address]] = []
+        for seed, target in resolved:
+            if not self._has_state(target, state) or self._is_here(target):
+                continue
+            if seed not in uses_ipv6 or uses_ipv6[seed] == _is_ipv6(target):
+                pairs.append((seed, target))
+        return pairs
+
+    # -- the own host -------------------------------------------------------------------
 
     @property
     def are_all_here(self) -> bool:
         """Return whether every seed is this member's own host."""
-        return all(target and self._is_here(target) for _, target in self._since)
+        return all(target is not None and self._is_here(target) for _, target in self._silent_since)
 
     def _is_here(self, target: Address) -> bool:
         """Return whether a target is on this host, and is no separate process that is missing."""
-        table = self._peers.table
-        port = table.local.address.port
-        ports = member_ports() if port in member_ports() else [port]
-        is_met = table.active > 1 or target.port in (0, *ports)
-        return is_met and (self._hosts[target.host].is_local or self._peers.is_own(target.host))
+        is_alone = self._peers.table.active <= 1
+        if is_alone and not self._may_mean_this_member(target.port):
+            return False
+        # A member that is bound to one address does not listen on the others of its machine.
+        return self._hosts[target.host].is_local or self._peers.is_own(target.host)
+
+    def _may_mean_this_member(self, port: int) -> bool:
+        """Return whether a seed on this host with this port, or 0 for any, may be this member."""
+        own_port = self._peers.table.local.address.port
+        if port in (0, own_port):
+            return True
+        # After a reload, the member that a seed names by the first port has one of the later ones.
+        ports = member_ports()
+        return own_port in ports and port in ports

@@ -3,6 +3,15 @@
 It queries ports with beacons, and connects to some. The kernel accepts a connection even for a busy
 process, so that tells a silent process from a closed port. A *signpost* is a port at which a member
 tells its own port. One that is open but silent shows that this cluster has a busy process there.
+
+A survey takes these steps, and ends as soon as a wanted process responds:
+
+1. It queries the most likely ports, in *batches*.
+2. It *knocks*: a single connection attempt shows whether the host is up. If not, it skips step 3,
+   so that a name with many stale addresses does not use up the program's file descriptors.
+3. It scans further ports, in *waves*.
+4. It queries the ports again that are open but *silent*.
+5. It waits for a signpost that is open but silent.
 """
 
 from __future__ import annotations
@@ -26,37 +35,39 @@ Its process may be paused, may be an older member, or may be another program.
 """
 
 
-class Plan(NamedTuple):
-    """The steps of a survey. Each is taken only if the earlier ones have found no wanted process.
+class SurveyPlan(NamedTuple):
+    """The ports for each step of a survey, and how long it waits.
 
     Attributes:
         timeout: Seconds to wait for a host that does not respond, or for a silent signpost.
-        batches: The ports to query first.
+        batches: The ports to query first, one batch after the other.
         knock: The port to connect to next, unless it has responded.
-        waves: The ports to probe then, unless the host has ignored all of that.
-        connected: The ports that are probed by connecting. The others are queried.
-        signposts: The signposts among these.
-        ports: The ports that a signpost may name. With ``is_thorough``, those between and just
-            beyond the ones in use are probed last, and all of them if a signpost is silent.
-        listening: Ports that are known to accept connections.
-        closed: Ports that are known to accept none.
-        is_patient: Whether to wait ``SILENT_SECONDS`` for ports of which nothing is known.
+        waves: The ports to scan then, one wave after the other.
+        connect_ports: The ports that a wave probes by connecting. It queries the others.
+        signposts: The signposts among ``connect_ports``.
+        member_ports: The ports that a member may have, in the order in which members take them.
+        is_thorough: Whether further waves scan the ``member_ports`` between and just beyond those
+            in use, or all of them if a signpost is silent.
+        known_open: Ports that are known beforehand to accept connections.
+        known_closed: Ports that are known beforehand to accept none.
+        awaits_late_beacons: Whether to wait ``SILENT_SECONDS`` for responses even if no port is
+            known to be open. On a slow network, they take longer than ``RESPONSE_SECONDS``.
     """
 
     timeout: float = 0.0
     batches: Sequence[Sequence[int]] = ()
     knock: int | None = None
     waves: Sequence[Sequence[int]] = ()
-    connected: Collection[int] = ()
+    connect_ports: Collection[int] = ()
     signposts: Collection[int] = ()
-    ports: Sequence[int] = ()
+    member_ports: Sequence[int] = ()
     is_thorough: bool = False
-    listening: Collection[int] = ()
-    closed: Collection[int] = ()
-    is_patient: bool = False
+    known_open: Collection[int] = ()
+    known_closed: Collection[int] = ()
+    awaits_late_beacons: bool = False
 
 
-class Phase(Enum):
+class SurveyPhase(Enum):
     """The state of a survey. A wanted response ends it in any phase."""
 
     QUERYING = auto()
@@ -93,39 +104,47 @@ class Survey:
         is_found: Whether a wanted process has responded.
     """
 
-    def __init__(self, plan: Plan, is_wanted: Callable[[int, Beacon], bool]) -> None:
+    def __init__(self, plan: SurveyPlan, is_wanted: Callable[[int, Beacon], bool]) -> None:
         self.plan = plan
         self._is_wanted = is_wanted
-        self.phase = Phase.QUERYING if plan.batches or plan.knock or plan.waves else Phase.DONE
+        has_probes = plan.batches or plan.knock or plan.waves
+        self.phase = SurveyPhase.QUERYING if has_probes else SurveyPhase.DONE
         self.beacons: dict[int, Beacon] = {}
-        self.closed: dict[int, OSError] = dict.fromkeys(plan.closed, ConnectionRefusedError())
+        self.closed: dict[int, OSError] = dict.fromkeys(plan.known_closed, ConnectionRefusedError())
         self.signposted: dict[int, int] = {}
         self.is_found = False
-        self._listening = set(plan.listening)
-        self._received_at: dict[int, float] = {}
+
         self._batches = list(plan.batches)
         self._waves = list(plan.waves)
-        self._probed = {*plan.listening, *plan.closed}
-        self._opened: list[int] = []
+        self._pauses = _listening_pauses()
+        self._probed = {*plan.known_open, *plan.known_closed}
+        self._open_ports = set(plan.known_open)
+        self._open_signposts: set[int] = set()
+        self._newly_open: list[int] = []
         """Ports that have just turned out to be open, and are queried at once."""
         self._connecting: set[int] = set()
-        self._open_signposts: set[int] = set()
-        self._pauses = _pauses()
-        self._began = -math.inf
-        self._earliest = -math.inf
-        self._latest = -math.inf
+        """The current step's connection attempts without a result. A signpost's is its response."""
+        self._received_at: dict[int, float] = {}
+
+        self._began_at = -math.inf
+        self._responses_until = -math.inf
+        """Until when the current step waits for beacons."""
+        self._connections_until = -math.inf
+        """Until when it waits for connection attempts, or for a silent signpost."""
         self._round_trip = 0.0
 
     @property
     def deadline(self) -> float:
         """Return when the current phase ends, unless an input comes first."""
-        is_waiting = self.phase is Phase.WAITING and self.has_silent_signpost
-        return max(self._earliest, self._latest if self._connecting or is_waiting else -math.inf)
+        awaits_signpost = self.phase is SurveyPhase.WAITING and self.has_silent_signpost
+        if self._connecting or awaits_signpost:
+            return max(self._responses_until, self._connections_until)
+        return self._responses_until
 
     @property
     def silent(self) -> list[int]:
         """Return the ports that accept connections but have not responded."""
-        return sorted(self._listening - self.beacons.keys())
+        return sorted(self._open_ports - self.beacons.keys())
 
     @property
     def has_silent_signpost(self) -> bool:
@@ -135,8 +154,10 @@ class Survey:
     @property
     def is_reachable(self) -> bool:
         """Return whether the host has responded at all, if only that a port is closed."""
-        is_refused = any(each.errno == errno.ECONNREFUSED for each in self.closed.values())
-        return bool(self.beacons or self._listening or self._open_signposts or is_refused)
+        if self.beacons or self._open_ports or self._open_signposts:
+            return True
+        # Other errors, such as that of a missing route, need not come from the host.
+        return any(error.errno == errno.ECONNREFUSED for error in self.closed.values())
 
     @property
     def has_read_signposts(self) -> bool:
@@ -156,10 +177,15 @@ class Survey:
 
     def on_beacon(self, port: int, beacon: Beacon, now: float) -> None:
         """Handle a response."""
-        self.beacons[port], self._received_at[port] = beacon, now
-        self.is_found |= self._is_wanted(port, beacon)
-        if self.is_found or (self.plan.listening and self.plan.is_thorough and not self.silent):
-            self.phase = Phase.DONE
+        self.beacons[port] = beacon
+        self._received_at[port] = now
+        if self._is_wanted(port, beacon):
+            self.is_found = True
+        # A thorough plan that knows open ports beforehand has tested all ports of the own host. So
+        # once these have responded, there is no further process to find.
+        knows_all_processes = self.plan.known_open and self.plan.is_thorough
+        if self.is_found or (knows_all_processes and not self.silent):
+            self.phase = SurveyPhase.DONE
 
     def on_connect(self, port: int, error: OSError | None) -> None:
         """Handle a connection that has opened, or has failed."""
@@ -168,7 +194,7 @@ class Survey:
             return  # its response is still to come
         self._connecting.discard(port)
         if error is None:
-            self._open(port)
+            self._record_open(port)
         else:
             self.closed[port] = error
 
@@ -176,77 +202,110 @@ class Survey:
         """Handle the port that a signpost has named."""
         self._connecting.discard(signpost)
         self.signposted[signpost] = port
-        if port in self.plan.ports:
-            self._pauses = _pauses()
-            self._open(port)
+        if port in self.plan.member_ports:  # any program may be listening on the signpost's port
+            self._pauses = _listening_pauses()  # the named process gets the full time to respond
+            self._record_open(port)
 
-    def _open(self, port: int) -> None:
-        self._listening.add(port)
+    def _record_open(self, port: int) -> None:
+        self._open_ports.add(port)
         self.closed.pop(port, None)
         if port not in self.beacons:
-            self._opened.append(port)
+            self._newly_open.append(port)
 
     # -- steps --------------------------------------------------------------------------
 
     def advance(self, now: float) -> Probes:
-        """Go on if the current wait is over, and return what to send."""
-        self._began = now if self._began == -math.inf else self._began
-        if self._opened:
-            ports, self._opened = self._opened, []
-            self._probed.update(ports)
-            self._earliest = max(self._earliest, now + RESPONSE_SECONDS)
-            return Probes(ports)
-        if self.phase is Phase.DONE or now < self.deadline:
+        """Take the next step if the current one is over, and return what to send."""
+        if self._began_at == -math.inf:
+            self._began_at = now
+        if self._newly_open:
+            return self._query_newly_open(now)
+        if self.phase is SurveyPhase.DONE or now < self.deadline:
             return Probes()
-        if self._batches:
-            return self._send(Phase.QUERYING, Probes(self._batches.pop(0)), now)
-        knock = self.plan.knock
-        if self.phase is Phase.QUERYING and knock is not None and knock not in self.beacons:
-            return self._send(Phase.KNOCKING, Probes((), [knock]), now, self.plan.timeout)
-        if self.phase is Phase.KNOCKING:
-            self._round_trip = min(now - self._began, 1.0)
-        if wave := self._next_wave():
-            connect = [port for port in wave if port in self.plan.connected]
-            probes = Probes([port for port in wave if port not in connect], connect)
-            # A firewall may drop these attempts, so wait only about as long as the first one took.
-            return self._send(Phase.SCANNING, probes, now, self._round_trip + SILENT_SECONDS / 8)
-        return self._listen(now)
 
-    def _send(self, phase: Phase, probes: Probes, now: float, seconds: float = 0.0) -> Probes:
-        self.phase, self._connecting = phase, set(probes.connect)
-        self._earliest = now + RESPONSE_SECONDS * bool(probes.query)
-        self._latest = now + seconds
+        if self._batches:
+            return self._begin(SurveyPhase.QUERYING, Probes(query=self._batches.pop(0)), now)
+
+        knock = self.plan.knock
+        if self.phase is SurveyPhase.QUERYING and knock is not None and knock not in self.beacons:
+            probes = Probes(connect=[knock])
+            return self._begin(SurveyPhase.KNOCKING, probes, now, self.plan.timeout)
+        if self.phase is SurveyPhase.KNOCKING:
+            self._round_trip = min(now - self._began_at, 1.0)
+
+        if wave := self._take_wave():
+            return self._scan(wave, now)
+
+        self._connecting = set()  # the attempts that are left have had their time
+        if self._pauses and (self.silent or self.plan.awaits_late_beacons):
+            return self._listen(now)
+        self._await_signpost_or_end(now)
+        return Probes()
+
+    def _query_newly_open(self, now: float) -> Probes:
+        """Query the ports that have just turned out to be open, as a part of the current step."""
+        ports = self._newly_open
+        self._newly_open = []
+        self._probed.update(ports)
+        self._responses_until = max(self._responses_until, now + RESPONSE_SECONDS)
+        return Probes(query=ports)
+
+    def _begin(
+        self, phase: SurveyPhase, probes: Probes, now: float, connect_seconds: float = 0.0
+    ) -> Probes:
+        """Begin a step that sends ``probes``, and return them."""
+        self.phase = phase
+        self._connecting = set(probes.connect)
+        self._responses_until = now + RESPONSE_SECONDS if probes.query else now
+        self._connections_until = now + connect_seconds
         self._probed.update(probes.query, probes.connect)
         return probes
 
-    def _next_wave(self) -> list[int]:
-        if (self.plan.knock or self.plan.batches) and not self.is_reachable:
+    def _scan(self, wave: Sequence[int], now: float) -> Probes:
+        connect = [port for port in wave if port in self.plan.connect_ports]
+        query = [port for port in wave if port not in connect]
+        # A firewall may drop these attempts, so wait only about as long as the knock took.
+        connect_seconds = self._round_trip + SILENT_SECONDS / 8
+        return self._begin(SurveyPhase.SCANNING, Probes(query, connect), now, connect_seconds)
+
+    def _take_wave(self) -> list[int]:
+        """Return the ports to scan next, or none if the scan is over."""
+        has_tried_host = self.plan.knock or self.plan.batches
+        if has_tried_host and not self.is_reachable:
             return []
         while self._waves:
             if wave := self._unprobed(self._waves.pop(0)):
                 return wave
         if not self.plan.is_thorough:
             return []
-        ports = self.plan.ports
-        used = {*self._listening, *self.beacons}
+
+        ports = self.plan.member_ports
+        if self.has_silent_signpost:  # this cluster is there, but does not say on which port
+            return self._unprobed(ports)
         # A process takes the first free port, so a reload at most doubles the range in use.
-        last = max((number for number, port in enumerate(ports, 1) if port in used), default=0)
-        return self._unprobed(ports if self.has_silent_signpost else ports[: 2 * last])
+        used = {*self._open_ports, *self.beacons}
+        used_range = max((count for count, port in enumerate(ports, 1) if port in used), default=0)
+        return self._unprobed(ports[: 2 * used_range])
 
     def _unprobed(self, ports: Iterable[int]) -> list[int]:
         return [port for port in ports if port not in self._probed]
 
     def _listen(self, now: float) -> Probes:
-        is_repeat = self.phase is Phase.LISTENING
-        self._connecting = set()
-        if self._pauses and (self.silent or self.plan.is_patient):
-            self.phase, self._earliest = Phase.LISTENING, now + self._pauses.pop(0)
-            return Probes(self.silent if is_repeat else ())
-        self._latest = self._began + self.plan.timeout
-        is_waiting = self.has_silent_signpost and now < self._latest
-        self.phase = Phase.WAITING if is_waiting else Phase.DONE
-        return Probes()
+        """Query the silent ports and pause. At the first pause, they have just been queried."""
+        is_first_pause = self.phase is not SurveyPhase.LISTENING
+        self.phase = SurveyPhase.LISTENING
+        self._responses_until = now + self._pauses.pop(0)
+        return Probes() if is_first_pause else Probes(query=self.silent)
+
+    def _await_signpost_or_end(self, now: float) -> None:
+        """Give a paused process of this cluster the whole timeout, or else end the survey."""
+        self._connections_until = self._began_at + self.plan.timeout
+        if self.has_silent_signpost and now < self._connections_until:
+            self.phase = SurveyPhase.WAITING
+        else:
+            self.phase = SurveyPhase.DONE
 
 
-def _pauses() -> list[float]:
+def _listening_pauses() -> list[float]:
+    """Return the pauses after each query of a silent port, which add up to ``SILENT_SECONDS``."""
     return [SILENT_SECONDS * share for share in (1 / 8, 1 / 4, 5 / 8)]
