@@ -191,7 +191,7 @@ class Mesh(Feature):
             # If an expiry is due already, there were more than one step could handle.
             pause = max(until_expiry, TICK_SECONDS) if until_expiry > 0 else STEP_SECONDS
             with trio.move_on_at(trio.current_time() + pause) as self._sleep:
-                self.advance()  # inside the scope, whose deadline it may move forward
+                self.advance()  # inside the scope, whose deadline it may shorten
                 await trio.sleep_forever()
 
     def _check_peers(self) -> None:
@@ -324,7 +324,7 @@ class Mesh(Feature):
             while True:
                 pump = Pump(sender)
                 seconds = host.config.stream_timeout
-                sender.on_close = pump.scope.cancel
+                sender.on_close = pump.scope.cancel  # the pump is made from the sender
                 with pump.scope:
                     await pump.dial(host, member, EXPIRING_SERVICE, ignore, seconds=seconds)
                 if scope.cancel_called:  # the name may belong to a new process by now
@@ -346,7 +346,7 @@ class Mesh(Feature):
             receivers[source].close()
         pump = Pump(receiver)
         receivers[source] = receiver
-        receiver.on_close = pump.scope.cancel
+        receiver.on_close = pump.scope.cancel  # the pump is made from the receiver
         receiver.acknowledge()
         self.advance()
         with pump.scope:

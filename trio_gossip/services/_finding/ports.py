@@ -6,8 +6,7 @@ workers have the ports from the ``n``-th on, so one of them is on a *rung*: the 
 fourth or eighth port after the first, and so on. A slow sweep finds all others.
 
 A host without a member gets at most 25 packets in the first ``FRUGAL_SECONDS``: 12 for the first
-survey, or up to 19 if it drops them at first, and one for each *poll*, which is what a round
-sends in that time.
+survey, or up to 19 if it drops them at first, and one for each later round, called a *poll*.
 """
 
 from __future__ import annotations
@@ -72,7 +71,7 @@ class Prober:
         """Return whether a place without a known process may be surveyed again."""
         if not self._is_frugal(now):
             return True
-        # Waiting as long as all earlier surveys took doubles the pause each time.
+        # The pause is the time from the first survey to the last, so it doubles each time.
         pause = min(self._last_survey_at - self._first_survey_at, POLL_SECONDS)
         return now - self._last_survey_at >= pause
 
@@ -181,7 +180,7 @@ class Prober:
         return [*self._next_of(near, SWEEP_PORTS // 4), *self._next_of(far, 3 * SWEEP_PORTS // 4)]
 
     def _next_of(self, ports: Sequence[int], count: int) -> list[int]:
-        """Return ``count`` of the ports. Each survey continues the last one's, round and round."""
+        """Return ``count`` of the ports. Each survey continues where the last one stopped."""
         start = self._surveys * count
         return [ports[(start + offset) % len(ports)] for offset in range(min(count, len(ports)))]
 
