@@ -107,7 +107,7 @@ class _End(TopicChannel):
         self.peer = peer
         self.report = MemberReport.BEHIND
         self.is_skewed = False
-        self.chunks = 0
+        self.chunks: int = 0
 
     def _send(self, kind: int, number: int = 0, body: bytes = b"") -> None:
         """Send a message that is stamped with the wall time."""

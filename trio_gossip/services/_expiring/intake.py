@@ -25,7 +25,7 @@ class Intake:
     """
 
     def __init__(self, bump: Callable[[str], None]) -> None:
-        self._bump = bump
+        self.bump = bump
         self.receivers: dict[str, Receiver] = {}
         self._current: Receiver | None = None
         """The connection whose comparison was started last."""
@@ -78,7 +78,7 @@ class Intake:
         self._current = receiver
         self._seen_chunks = receiver.chunks
         self._progress_at = now
-        self._bump("expiring_comparisons")
+        self.bump("expiring_comparisons")
         receiver.compare()
 
     def _compared(self) -> dict[str, Receiver]:

@@ -356,7 +356,10 @@ class Replica:
         sums = [0] * BUCKETS
         with self.lock:
             for bucket, terms in self._terms.items():
-                total = sum(term for term in terms.values() if term >= least_term)
+                total = 0
+                for term in terms.values():
+                    if term >= least_term:
+                        total += term
                 sums[bucket] = total & SUM_MASK
         return sums
 
