@@ -196,7 +196,8 @@ class Replica:
 
                 stamp = int.from_bytes(row[:STAMP_BYTES])
                 is_from_fast_clock = stamp > latest_plausible_stamp
-                # The keys of one fast clock stay for long, and must not fill everybody's maps.
+                # The keys of one fast clock stay for long, and must not fill everybody's maps. Only
+                # a new key gets the smaller share: a row that replaces another adds no record.
                 share = _FAST_CLOCK_SHARE if is_from_fast_clock and held is None else _PEER_SHARE
                 if self._exceeded_limit(held, row, share):
                     self.bump("expiring_rejected")
@@ -267,7 +268,8 @@ class Replica:
         self._changed[slot] = last_told, shown
         if shown is not None:
             self.shown[slot] = shown
-        elif hidden := self.rows.get(slot):
+        elif hidden := self.rows.get(slot):  # None if the row has been dropped
+            # If the clock is set back before this deadline, `collect` has to show the row again.
             _stamp, deadline_ms, _keep_ms, _, _, _ = HEAD.unpack_from(hidden)
             self._hidden_ms = max(self._hidden_ms, deadline_ms)
 
@@ -280,7 +282,7 @@ class Replica:
         usage.records += more_records
         usage.bytes += more_bytes
         self.size += more_bytes
-        if not usage.records:
+        if not usage.records:  # or the name of every map that ever had a key would stay
             del self.usage[name]
 
     def take_changes(self) -> tuple[dict[str, bytes], Changed]:

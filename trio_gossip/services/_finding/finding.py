@@ -192,6 +192,7 @@ class Finding:
         places: list[Place] = []
         for place in self._all_places():
             is_searchable = self._can_search and (place.port is None or searches_single_ports)
+            # A refusal is followed up in any case, because only a search notices its end.
             if not (is_searchable or place.refusals):
                 continue
             is_this_member = self._peers.table.local.address == (place.host, place.port)
@@ -272,7 +273,7 @@ class Finding:
             self.standing = Standing.REFUSED
             if refusal.is_lasting:  # it must not take over while the refusing cluster restarts
                 self._wait_until = max(self._wait_until, refusal.seen_at + RESTART_SECONDS)
-        elif self.wait_seconds(now):
+        elif self.wait_seconds(now):  # the cluster that refused may only be restarting
             self.standing = Standing.WAITING
         elif refusal is not None:
             self.standing = Standing.REFUSED  # until the next dial settles it; there is no advice

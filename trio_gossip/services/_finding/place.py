@@ -229,13 +229,13 @@ class Place:
         """Record that a process could not be joined. ``beacon`` is None if it was silent."""
         setback = setback_of(error)
         self.unanswered.add(port)
-        if setback is Setback.BUSY:
+        if setback is Setback.BUSY:  # it has our key, so an earlier refusal is over
             self.refusals.pop(port, None)
             return
 
         token = _token_of(beacon)
         previous = self._backoffs.get(port)
-        if previous is None or previous.token != token:
+        if previous is None or previous.token != token:  # a new process on the port starts afresh
             pause = REDIAL_SECONDS
         elif setback is Setback.PASSING and now < previous.until:
             return  # a join has tried again at once, which proves no more than the first time
@@ -252,7 +252,7 @@ class Place:
             established_at = now - beacon.established_ms / 1000
             self.refusals[port] = Refusal(str(error), established_at, now, is_certain, is_lasting)
         elif is_rejected and beacon is None:
-            if self.port is None:
+            if self.port is None:  # only a scan has found it, so it is probably of another cluster
                 pause = STRANGER_SECONDS
             else:
                 # The user has named this very process. Without a beacon it may be of another

@@ -92,6 +92,7 @@ class Prober:
         """
         is_join = bool(timeout)
         is_routine = not is_join and not pending
+        # A poll is a round of one packet. A join, or a process to follow up on, is worth more.
         is_poll = is_routine and self._is_frugal(now)
         self._first_survey_at = min(self._first_survey_at, now)
         self._last_survey_at = now

@@ -122,9 +122,11 @@ class Search:
             self.deadline = math.inf
 
         started: list[int] = []
+        # A step may yield no port to dial. Then no result would call this again, so go on at once.
         while not self._dialling and self.step is not SearchStep.DONE:
             for port in self._take_next_ports(now):
                 beacon = self.survey.beacons.get(port)
+                # The pause after a failed dial holds back only the rounds. A join needs a result.
                 if self._is_join or self._place.may_dial(port, beacon, now):
                     self._start_dial(port, beacon, now)
                     started.append(port)
@@ -189,7 +191,7 @@ class Search:
         port = self._candidates.pop(0)
         beacon = self.survey.beacons[port]
         name = peers.name_of(beacon)
-        if name == peers.table.local.name:
+        if name == peers.table.local.name:  # dialled last, if at all; see `_must_dial_self`
             self._own_port = port
             return []
 
@@ -201,7 +203,7 @@ class Search:
 
         failures = sum(not result.joined for result in self._results)
         if failures >= DIALS_MAX:
-            self._place.unanswered.add(port)
+            self._place.unanswered.add(port)  # so that the next round follows up on it
             return []
 
         # A member without a cluster name adopts the first that it meets, which rules out the rest.

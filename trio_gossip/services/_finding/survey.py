@@ -218,6 +218,7 @@ class Survey:
         """Take the next step if the current one is over, and return what to send."""
         if self._began_at == -math.inf:
             self._began_at = now
+        # This comes before the deadline: the response may end the survey without further waiting.
         if self._newly_open:
             return self._query_newly_open(now)
         if self.phase is SurveyPhase.DONE or now < self.deadline:
@@ -227,16 +228,19 @@ class Survey:
             return self._begin(SurveyPhase.QUERYING, Probes(query=self._batches.pop(0)), now)
 
         knock = self.plan.knock
+        # The knock happens once, after the last batch. A beacon has already shown the host to be
+        # up.
         if self.phase is SurveyPhase.QUERYING and knock is not None and knock not in self.beacons:
             probes = Probes(connect=[knock])
             return self._begin(SurveyPhase.KNOCKING, probes, now, self.plan.timeout)
-        if self.phase is SurveyPhase.KNOCKING:
+        if self.phase is SurveyPhase.KNOCKING:  # `_scan` waits about this long for each wave
             self._round_trip = min(now - self._began_at, 1.0)
 
         if wave := self._take_wave():
             return self._scan(wave, now)
 
         self._connecting = set()  # the attempts that are left have had their time
+        # Each turn of listening uses up one pause, so together they last `SILENT_SECONDS`.
         if self._pauses and (self.silent or self.plan.awaits_late_beacons):
             return self._listen(now)
         self._await_signpost_or_end(now)
@@ -270,6 +274,8 @@ class Survey:
 
     def _take_wave(self) -> list[int]:
         """Return the ports to scan next, or none if the scan is over."""
+        # A host that has ignored the first probes is taken to be down; see step 2 at the top. A
+        # plan may also begin with a wave, and then the silence so far means nothing.
         has_tried_host = self.plan.knock or self.plan.batches
         if has_tried_host and not self.is_reachable:
             return []

@@ -228,10 +228,12 @@ class Hints(Service):
                 if wants.add(key, source, host.now):
                     has_evicted = True
                 offering.update(dict.fromkeys(offers.members(key)))
-        # Each pair is a member that has offered a key, and the members that want that key.
+        # Each pair is a member that has offered a key, and the members that want that key. A member
+        # may both offer and want a key, and needs no introduction to itself.
         introductions = [(name, [source]) for name in offering if name != source]
         if names := [name for name in wanting if name != source]:
             introductions.insert(0, (source, names))
+        # What exceeds the budget is dropped, not queued: the next round delivers those changes.
         allowed = min(len(introductions), self._introduction_budget.available(host.now))
         self._introduction_budget.try_acquire(host.now, allowed)
         if has_evicted or allowed < len(introductions):

@@ -216,6 +216,8 @@ class SerfKeys(Service):
         if self._changing != token:
             return  # the caller has cancelled
         key = key_id.hex()
+        # A member cannot use a key that it lacks, or remove its primary key. Serf would still apply
+        # the change on all others, and leave the cluster with different keyrings.
         for name, answer in answers.items():
             if answer.ok and operation is KeyOperation.USE and key not in answer.keys:
                 answers[name] = KeyAnswer(ok=False, error="the key is not installed")

@@ -201,11 +201,12 @@ class _Parser:
 
     def _atom(self) -> Node:
         """Read an anchor, or anything that matches one character."""
-        if self._skip("(") or self._skip(")"):
+        if self._skip("(") or self._skip(")"):  # the caller has read every valid group
             raise PatternError("a parenthesis is unmatched or begins an unknown kind of group")
         if found := self._consume(_ANCHOR):
             anchors = _LINE_ANCHORS if "m" in self._flags else _TEXT_ANCHORS
             return anchors[found.group()]
+        # `Characters` takes ranges as pairs of first and last character, hence two line feeds.
         if self._skip("."):  # anything but a line feed; with the flag s, anything at all
             return Characters("" if "s" in self._flags else "\n\n", is_negated=True)
         if self._skip("["):
