@@ -77,7 +77,7 @@ def parse_address(text: str, *, default_port: int = PORT_DEFAULT) -> Address:
         raise ValueError(f"{text!r} has a blank or unprintable character in the host")
     if len(host.encode("utf-8", "replace")) > HOST_BYTES_MAX:
         raise ValueError(f"the host in {text[:40]!r}... is longer than {HOST_BYTES_MAX} bytes")
-    if host.isdecimal():
+    if host.isdecimal():  # probably a port, but a resolver would read it as an IPv4 address
         raise ValueError(f"{text!r} has a number for a host; write HOST:PORT")
     if port_text is None:
         port = default_port

@@ -80,10 +80,14 @@ def parse_seed(seed: str) -> Seed:
         raise LocalProtocolError(str(error)) from None
     if not address.port or address.is_wildcard:
         raise LocalProtocolError(f"{seed!r} is not an address that can be dialled")
+    # A link-local address does not say on which link it is.
     if address.host.lower().startswith("fe80:") and "%" not in address.host:
         raise LocalProtocolError(f"{seed!r} needs an interface, such as {address.host}%eth0")
+    # A resolver would take a mistyped address, such as 10.0.1, for a short form of another one.
     if _NUMBERS.fullmatch(address.host) and not is_ip(address.host):
         raise LocalProtocolError(f"{seed!r} is not a valid IP address or host name")
+    # The resolver encodes a name in this way, which fails for an empty or overlong label. A host
+    # with a colon is an IPv6 address.
     if ":" not in address.host:
         try:
             address.host.encode("idna")
@@ -91,6 +95,7 @@ def parse_seed(seed: str) -> Seed:
             raise LocalProtocolError(f"{seed!r} is not a valid host name: {error}") from None
     has_port = parse_address(text, default_port=0).port != 0
     is_service = prefix is not None and prefix[1].lower() != "dns"
+    # SRV records have a name, and supply the ports themselves.
     if is_service and (has_port or is_ip(address.host)):
         raise LocalProtocolError(f"{seed!r} must be the name of SRV records, without a port")
     return Seed(address, has_port or is_service, is_service)

@@ -129,6 +129,7 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
         send_plain: bool = False,
     ) -> None:
         self._has_keys = keyring is not None
+        # A label without keys: all traffic is plain, behind memberlist's label header.
         if keyring is None and label and sealing == "memberlist":
             keyring = Keyring([Key.generate()])  # a placeholder that no peer has
             accept_plain = True

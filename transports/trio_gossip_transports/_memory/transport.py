@@ -135,7 +135,7 @@ class MemoryTransport(Transport[MemoryStatistics]):
         destination = self._fabric.route(host, address)
         there = self._fabric.path(host, destination.host)
         back = self._fabric.path(destination.host, host)
-        due = math.nan
+        due = math.nan  # when the round trip ends, or NaN if it has not begun
         while True:
             self._check_open()
             now = trio.current_time()
@@ -151,7 +151,7 @@ class MemoryTransport(Transport[MemoryStatistics]):
             elif peer is None:
                 self._fabric.count("dials_refused", self._endpoint)
                 raise ConnectionRefusedError(errno.ECONNREFUSED, f"connection refused by {address}")
-            elif len(peer.backlog) >= _BACKLOG:
+            elif len(peer.backlog) >= _BACKLOG:  # as in TCP, a full backlog delays a dial
                 await Signal.wait_any(self._endpoint.changed, peer.changed)
             else:
                 return self._connect(peer, there, back, address.host)

@@ -91,13 +91,17 @@ def refresh_advertised(
         # The peer is on this host, or on another host that has the same address. The route to a
         # peer on a different host is a better guide, so keep looking.
         local_host = local_host or host
+    # Only such peers have a route. They are no reason to give up an address that is still ours.
     if local_host is not None:
         is_kept = route(current.host, _family_of(current.host)) == current.host
         return current if is_kept else Address(local_host, current.port)
+    # No peer has a route, so try the default route.
     for family, target in _REMOTE_HOSTS.items():
         host = route(target, family) if family in families else None
         if host is not None:
             return Address(host, current.port)
+    # Without any route, an interface's address is a guess. It replaces only an address that other
+    # hosts cannot use, such as loopback.
     if not _is_advertisable(current.host):
         for family in families:
             for host in _on_interfaces(family):

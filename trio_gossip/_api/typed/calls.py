@@ -85,6 +85,7 @@ def load_request(call: BaseCall[Any, Any], question: Question) -> Any:
 
 
 def _check_handler(call: BaseCall[Any, Any], function: Any, *, is_async: bool) -> None:
+    """Raise TypeError if a function is certain not to work as the handler of a call."""
     what = f"the handler of the call {call.name!r}"
     if not callable(function):
         raise TypeError(f"{what} must be a function, not {type(function).__name__}")

@@ -19,6 +19,7 @@ def complete(value: Any, *, validate: bool) -> Any:
     """
     kind: Any = value.__class__
     if kind is dict:
+        # The program's own dict gets the lists too, or it would be left with spent iterators.
         value.update({key: list[Any](item) for key, item in value.items() if _is_lazy(item)})
         return {key: complete(item, validate=validate) for key, item in value.items()}
     if kind in (list, tuple) or _is_lazy(value):

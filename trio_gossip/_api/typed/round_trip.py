@@ -126,6 +126,7 @@ def _is_other_member(sent: Any, read: Any, choices: frozenset[type]) -> bool:
         return False
     # An instance of a subclass is meant to arrive as its nearest base in the union.
     meant = next((base for base in sent_class.__mro__ if base in choices), None)
+    # Unless both classes are in the union, the change follows from the declared type.
     if meant is None or meant is read_class or read_class not in choices:
         return False
     is_same_plain_value = read_class in _PLAIN and is_equal(sent, read)  # such as 1 and 1.0

@@ -14,7 +14,10 @@ from trio_gossip._api.typed.round_trip import is_equal
 _VALIDATORS: Final = ("function-before", "function-after", "function-wrap")
 _CONTAINERS: Final = ("list", "tuple", "dict")
 _MAY_BE_RECORDS: Final = ("model", "dataclass", "definition-ref", "any")
+"""The schema types that can stand for a record, which is a model or a dataclass."""
+
 _MODEL_CONTENT: Final = attrgetter("__class__", "__dict__", "__pydantic_extra__")
+"""Returns a model's class, fields and extra fields, as a tuple that is fast to compare."""
 
 
 @lru_cache(maxsize=1024)
@@ -78,7 +81,8 @@ def is_flat(kind: Any) -> bool:
 def needs_conversion(value: Any, records: tuple[type, ...]) -> bool:
     """Return whether a value holds an iterator, or an object that is none of the given records.
 
-    Encoding would use up the first, and miss the properties and lazy columns of the second.
+    Encoding would use up an iterator. Of another object, such as an ORM's row, it would miss the
+    properties and the columns that are loaded lazily.
     """
     kind = value.__class__
     if issubclass(kind, (dict, list, tuple)):
@@ -91,7 +95,7 @@ def needs_conversion(value: Any, records: tuple[type, ...]) -> bool:
 
 
 def are_rows(value: Any) -> bool:
-    """Return whether a value is a list of models of one class, with at least one."""
+    """Return whether a value is a non-empty list of models of one class, which are called rows."""
     if value.__class__ is not list or not value:
         return False
     starts_with_model = hasattr(value[0], "__pydantic_fields_set__")
@@ -103,22 +107,32 @@ def is_unchanged(sent: Any, read: Any) -> bool:
 
     A model's ``==`` is slow, so lists of models are compared in bulk, also as the values of a dict
     or in a model's field. Everything else is left to the value's own ``==``.
+
+    A wrong False only costs time, since ``Codec.dump`` then takes a closer look with
+    ``find_change``. After True, it sends the value without that look.
     """
     with suppress(Exception):  # if a shortcut fails, the value's own == decides
+        # A subclass of dict may have an == of its own. The values are compared by position, so the
+        # keys must be in the same order.
         if sent.__class__ is dict and list(sent) == list(read):
             return is_unchanged(list(sent.values()), list(read.values()))
 
-        if are_rows(sent) and len(sent) == len(read):
+        if are_rows(sent) and len(sent) == len(read):  # map() would stop at the shorter list
             sent_rows = map(_MODEL_CONTENT, sent)
             read_rows = map(_MODEL_CONTENT, read)
             if all(map(eq, sent_rows, read_rows)):
                 return True
+            # A mismatch is not final, because this test can be stricter than ==. It tells Page from
+            # Page[int], and sees the result of a cached_property, which is kept in __dict__.
 
         # A model keeps extra fields outside of its __dict__, and has None there if it allows none.
         is_closed_model = getattr(sent, "__pydantic_extra__", False) is None
         if is_closed_model and sent.__class__ is read.__class__:
             sent_fields = sent.__dict__
+            # Without rows, there is nothing to gain over the model's own ==.
             if any(map(are_rows, sent_fields.values())):
+                # The names come from `read`, since `sent` may also hold cached properties, which
+                # are not sent. A mismatch is final here: the field's own == has confirmed it.
                 read_fields = read.__dict__.items()
                 return all(is_unchanged(sent_fields[name], part) for name, part in read_fields)
     return bool(is_equal(sent, read))

@@ -97,6 +97,7 @@ def _is_default(value: object, field: Any) -> bool:
 def _mark_container(value: Any, *, omit: bool) -> Marks | None:
     """Return the marks of a value that is not a record."""
     if not omit:  # a column cannot say that a field is omitted
+        # Columns go by position, which a smaller dict may lose: validation reorders a TypedDict.
         is_large_dict = value.__class__ is dict and len(value) > _TYPED_DICT_KEYS
         rows = list(value.values()) if is_large_dict else value
         if are_rows(rows):
@@ -153,6 +154,7 @@ def apply_marks(value: Any, marks: Marks) -> None:
 
 
 def _apply_by_name(value: Any, marks: ByName) -> None:
+    """Apply marks to the fields of a record, or to the values of a dict."""
     is_dict = issubclass(value.__class__, dict)
     parts: Any = value if is_dict else getattr(value, "__dict__", {})
     given = getattr(value, "__pydantic_fields_set__", None)  # None unless it is a model

@@ -61,8 +61,10 @@ COMPOUND_PARTS_MAX: Final = 255
 """Maximum number of parts in a compound message, whose count is a single byte."""
 
 PACKET_PARTS_MAX: Final = 255
-"""Maximum number of messages in a packet, across all its compounds. A packet with more messages is
-dropped.
+"""Number of messages in a packet, across all its compounds, after which no further part is read.
+
+The packet is dropped if its outermost compound still has a part at that point. If the excess is
+all within its last part, the messages read so far are kept, and ``Unknown`` stands for the rest.
 """
 
 PLAIN_BYTES_MAX: Final = 64 * 1024
@@ -170,10 +172,16 @@ class MemberlistCodec:
         return messages
 
     def _read(self, data: bytes, messages: list[Message], depth: int) -> None:
+        """Decode one layer of a packet, and append its messages to ``messages``.
+
+        ``depth`` is the number of compounds and compressed layers that enclose ``data``.
+        """
         if not data or depth > DEPTH_MAX:
             raise DecodeError("shape")
         kind = data[0]
-        if data[:2] == bytes((COMPOUND, 1)) and data[4:5] == bytes((USER,)):  # See _Direct.
+        # A compound whose only part is a user message is a direct message; see _Direct.
+        if data[:2] == bytes((COMPOUND, 1)) and data[4:5] == bytes((USER,)):
+            # If the part's length is 0, the USER byte lies outside it, and there is no message.
             messages.extend(UserMessage("", part[1:]) for part in _parts(data) if part)
         elif kind == COMPOUND:
             for part in _parts(data):
@@ -182,11 +190,13 @@ class MemberlistCodec:
                 try:
                     self._read(part, messages, depth + 1)
                 except DecodeError:
-                    # The other parts are still valid.
+                    # The other parts are still valid. This also catches a nested compound that
+                    # exceeds PACKET_PARTS_MAX. An empty part has no type of its own to report.
                     messages.append(Unknown(part[0] if part else COMPOUND))
         elif kind == COMPRESSED and not depth:  # Go only compresses whole packets.
             mapping = _read_map(data)
             packed = fields.data(mapping, b"Buf")
+            # Algorithm 0 is LZW, the only one that memberlist defines.
             if fields.number(mapping, b"Algo") or len(packed) > PACKED_BYTES_MAX:
                 raise DecodeError("compression")
             self._read(expand(packed, PLAIN_BYTES_MAX), messages, 1)

@@ -85,6 +85,7 @@ def claim(mapping: Any, name: bytes) -> tuple[int, str, Address, bytes, bytes]:
 
     All fields are validated in one step for speed, because a table can have thousands of records.
     There must be six version bytes: a member without them would break every later join.
+    The first two are the lowest and the highest protocol version that it speaks, counted from 1.
     """
     get = mapping.get
     raw_name = get(name)

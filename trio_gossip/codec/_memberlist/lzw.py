@@ -60,11 +60,12 @@ class Expander:
         table.
         """
         table = [bytes((value,)) for value in range(256)] + [b"", b""]
+        # The entries above INLINE_ENTRY_BYTES, for which `table` holds only empty bytes.
         long: dict[int, tuple[int, int]] = {}
         width = 9
         bits = 0
         bit_count = 0
-        last = b""
+        last = b""  # the previous entry; empty at the start and after a clear code
         last_code = 0
         out = bytearray()
         while True:
@@ -80,6 +81,8 @@ class Expander:
                 if code < len(table) and code not in (_CLEAR, _END):
                     entry = table[code] or _rebuild_entry(code, table, long)
                 elif code == len(table) and last:
+                    # The code names the entry that this very step adds. That entry is the previous
+                    # one plus its own first byte.
                     entry = last + last[:1]
                 elif code == _CLEAR:
                     del table[258:]
@@ -94,13 +97,16 @@ class Expander:
                 else:
                     raise DecodeError("compression")
                 out += entry
+                # Each code but the first adds an entry. A full table stays as it is until a clear
+                # code.
                 if last and len(table) < _CODES_MAX:
                     if len(last) < INLINE_ENTRY_BYTES:
                         table.append(last + entry[:1])
                     else:
                         long[len(table)] = last_code, entry[0]
                         table.append(b"")
-                # The compressor's table is one entry ahead of this table.
+                # The compressor's table is one entry ahead of this table. Codes grow by a bit
+                # when it needs one more, up to the width that a full table needs.
                 if len(table) + 1 > 1 << width < _CODES_MAX:
                     width += 1
                 last = entry

@@ -180,7 +180,9 @@ class StreamReader:
     # The generators below yield frames, or a Need when they cannot continue.
 
     def _start(self) -> Steps:
+        """Read the one message that a stream carries in each direction, and yield its frames."""
         kind = (yield from self._bytes(1))[0]
+        # Only one layer is expanded, since each further one would multiply the size again.
         if kind == COMPRESSED and not self._is_expanded:
             yield from self._read_compressed()
             return
@@ -243,10 +245,10 @@ class StreamReader:
         """Read a compressed message: a map with the algorithm, followed by the compressed bytes."""
         for _ in range((yield from self._next(self._unpacker.read_map_header))):
             name = yield from self._next(self._unpacker.unpack)
-            if name == b"Buf":
+            if name == b"Buf":  # Its value may be large, so it is read in slices below.
                 break
             value = yield from self._next(self._unpacker.unpack)
-            if name == b"Algo" and value != 0:
+            if name == b"Algo" and value != 0:  # 0 is LZW, memberlist's only algorithm.
                 raise DecodeError("compression")
         else:
             raise DecodeError("compression")
@@ -261,7 +263,7 @@ class StreamReader:
                 raise DecodeError("compression")
             if plain:
                 yield from reader.feed_untrusted(plain)
-                if reader._withheld_end is not None:
+                if reader._withheld_end is not None:  # The whole table has been read.
                     # Closing before the peer has finished writing would make the peer log an error.
                     yield from self._skip(left)
                     yield reader._withheld_end

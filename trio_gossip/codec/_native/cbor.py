@@ -45,6 +45,7 @@ def load_short_array(data: bytes, start: int) -> list[Any] | None:
     """
     items: list[Any] = []
     at = start + 1
+    # In CBOR, an item's first byte is its type plus a value or length, if that is below 0x18.
     count = data[start] - 0x80 if start < len(data) else 0
     if not 0 < count < 0x18:
         return None
@@ -52,25 +53,26 @@ def load_short_array(data: bytes, start: int) -> list[Any] | None:
         for _ in range(count):
             head = data[at]
             at += 1
-            if head < 0x18:
+            if head < 0x18:  # A small integer.
                 items.append(head)
-            elif head == 0x1A:
+            elif head == 0x1A:  # An integer of four bytes.
                 items.append(int.from_bytes(data[at : at + 4], "big"))
                 at += 4
-            elif 0x60 <= head < 0x78:
+            elif 0x60 <= head < 0x78:  # Short text.
                 stop = at + head - 0x60
                 items.append(data[at:stop].decode())
                 at = stop
-            elif 0x40 <= head < 0x58:
+            elif 0x40 <= head < 0x58:  # Short bytes.
                 stop = at + head - 0x40
                 items.append(data[at:stop])
                 at = stop
-            elif head == 0xF6:
+            elif head == 0xF6:  # Null.
                 items.append(None)
             else:
                 return None
     except (IndexError, UnicodeDecodeError):
         return None
+    # A slice past the end raises nothing, so this catches a truncated item as well as excess bytes.
     return items if at == len(data) else None
 
 

@@ -59,6 +59,7 @@ def read_probe(data: bytes, start: int) -> Ping | Ack | None:
             size = rest[0] - 0x60
             target = names[1 : size + 1]
             source = names[size + 2 :]
+            # Only a length below 24 fits in the head. The second name must fill the rest exactly.
             if 0 < size < 24 and 0 < len(source) < 24 and rest[size + 1] == 0x60 + len(source):
                 return Ping(number, target, source, None, rest[-8:])
     return None

@@ -215,12 +215,17 @@ def _ipv6_text(value: bytes) -> str:
 
 @lru_cache(maxsize=ADDRESSES_KEPT)
 def _unpack_address(value: bytes | str) -> Address | None:
+    """Decode an address, or return None if it is invalid.
+
+    Bytes are an IPv4 or IPv6 address and a port of two bytes. Text is ``host:port``.
+    """
     if isinstance(value, bytes):
         if len(value) not in (6, 18):
             return None
         port = value[-2] << 8 | value[-1]
         if not port:
             return None
+        # An IPv4-mapped address is read as IPv4, so that one host has one spelling.
         if len(value) == 18 and not value.startswith(_MAPPED):
             return Address(_ipv6_text(value), port)
         return Address(".".join(map(str, value[-6:-2])), port)

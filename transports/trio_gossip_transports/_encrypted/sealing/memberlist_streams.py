@@ -199,6 +199,8 @@ class MemberlistStreamSealer:
         head = bytes(buffer[:_HEAD_BYTES])
         size = int.from_bytes(head[1:], "big")
         # Check the length before awaiting the body, because the peer is not authenticated yet.
+        # A frame of only SEALED_BYTES would be empty, which memberlist does not allow either. A
+        # peer that seals in version 0 pads the plaintext with up to BLOCK_BYTES.
         if not SEALED_BYTES < size <= SEALED_BYTES + FRAME_BYTES_MAX + BLOCK_BYTES:
             raise self._failed("announced a frame of an impossible length")
         if len(buffer) < _HEAD_BYTES + size:
