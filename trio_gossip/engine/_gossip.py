@@ -86,6 +86,7 @@ class Gossiper:
         targets: list[Entry] = []
         missed = 0
         while hot_size := queue.hot_size:
+            # A full packet may use either of two rate budgets; see ``FULL_SHARE``.
             is_full = hot_size >= FULL_SHARE * context.packet_limit
             any_at = self._any.ready_at(context.now)
             _, batch = self._backlog(queue.pace)
@@ -121,6 +122,8 @@ class Gossiper:
         for entry in targets:
             if len(receivers) >= queue.pace.packets or queue.next_due() > context.now:
                 break
+            # ``receivers`` has one item per packet sent. Skip the successors that were served
+            # above.
             if entry not in receivers:
                 left = queue.pace.packets - len(receivers)
                 receivers += [entry] * self._send_updates(entry.member, queue.pace, left)

@@ -191,6 +191,7 @@ class Buckets:
             version = theirs.get(id_of(mark))
             if version is None or _is_newer(mine, version):
                 offered[id_of(mark)] = entry.member.name
+            # Ours is at least as new, so there is nothing to request.
             if version is not None and not _is_newer(version, mine):
                 del theirs[id_of(mark)]
         # What remains in ``theirs`` is unknown or older here, so we request it.

@@ -102,9 +102,12 @@ class Merge:
             and entry.proven == record.incarnation
             and entry.member.state is MemberState.ALIVE
             and describes_same_process(record, entry.member)
+            # A record that fills in a missing ``life`` or ``features`` is news, even at the same
+            # incarnation; see ``Claims._learn_process``.
             and (entry.member.life != 0 or not record.life)
             and (entry.member.features != 0 or not record.features)
             and STATE_BY_NUMBER[record.state] is MemberState.ALIVE
+            # A record about this member is always left to the rules of refutation.
             and entry is not context.me
         )
 

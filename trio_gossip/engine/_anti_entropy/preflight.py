@@ -132,6 +132,7 @@ class JoinPreflight:
             done(0, error, None)
 
         def on_table(peek: Exchange, records: list[Record], error: Exception | None) -> None:
+            """Check the peeked table and its record of our name, then fail or go on."""
             problem = error or self._error(address, records, joining=joining)
             if problem is not None:
                 fail(problem)

@@ -239,14 +239,18 @@ class Rejoin:
         return isinstance(held, Dead) and not held.is_goodbye
 
     def _try(self, address: Address, lost: _Lost) -> None:
+        """Try to reach a lost address once, by a stream or by a ping whose ack opens a stream."""
         context = self._context
         is_seed = address in self._seeds
+        # A ping needs a name, and carries the claim that the member must refute to return. Without
+        # that claim, a stream is the only way, even above ``DIALS_MAX``.
         held = (
             None if is_seed or lost.name is None else self._claim_builder.claim_to_refute(lost.name)
         )
         may_dial = len(self._dialling) < DIALS_MAX
         # On protocols with a preflight, always prefer a stream: a peek does not disturb an
-        # unrelated process that has taken over the address.
+        # unrelated process that has taken over the address. Otherwise use one now and then, in case
+        # a firewall blocks packets.
         if held is None or (
             may_dial and (context.traits.looks_first or context.rng.random() * STREAM_EVERY < 1.0)
         ):

@@ -78,6 +78,9 @@ class SessionHost:
         The snapshot is the whole table, the recent changes, or only the local member's record,
         which identifies us to the peer. If ``peer`` has been reaped here, its tombstone is included
         too: the peer may have restarted, and would then have no other member in common with us.
+
+        ``answer`` is true on the side that accepted the stream. ``mode`` is the opener's: it pulls
+        the table of the side that answers, or pushes its own changes.
         """
         context = self._context
         local = context.me.member

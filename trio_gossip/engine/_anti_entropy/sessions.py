@@ -17,6 +17,7 @@ from trio_gossip._model.errors import (
 from trio_gossip._model.failures import DialFailure, RefusalReason
 from trio_gossip._model.members import EXCHANGE_MODES
 from trio_gossip._model.refusals import refusal_error, refusal_name
+from trio_gossip.codec._native.frames import REFUSAL_TEXT_MAX
 from trio_gossip.codec.messages import Refusal, SyncEnd, SyncMembers, SyncOpen
 from trio_gossip.engine._streams.exchanges import Exchange, Session, describe
 from trio_gossip.engine.membership._records import STATE_BY_NUMBER
@@ -74,6 +75,7 @@ class _PushPullSession(Session):
         return False
 
     def frame(self, exchange: Exchange, frame: Frame) -> None:
+        """Read the peer's table, and at its end check the cluster and the peer before using it."""
         host = self._host
         if self._ended:
             host.streams.unexpected(exchange, frame)
@@ -83,6 +85,8 @@ class _PushPullSession(Session):
             self._reserve(exchange, frame)
         elif isinstance(frame, SyncEnd) and self._peer is not None:
             self._ended = True
+            # The services' state has its own field, or follows the eight-byte lives; see
+            # ``SyncEnd``.
             exchange.state = frame.state or frame.lives[8 * frame.count :][:8]
             peer = self._peer
             if not self._reader.is_complete(frame):
@@ -95,6 +99,7 @@ class _PushPullSession(Session):
             if mismatch is not None:
                 self._context.counters.increment("refused_cluster")
                 # Members retry the address of a killed peer, where its successor may be starting.
+                # Such a retry is no join and has our cluster id, and is not worth a log line.
                 if peer.joining or frame.cluster != self._context.cluster:
                     self._context.outbox.remark("cluster", f"{exchange.address}: {mismatch}")
                 self._refuse(exchange, RefusalReason.NOT_ADMITTED, mismatch)
@@ -110,7 +115,7 @@ class _PushPullSession(Session):
             host.streams.unexpected(exchange, frame)
 
     def _refuse(self, exchange: Exchange, reason: RefusalReason, text: str) -> None:
-        self._host.streams.refuse(exchange, reason, text[:200])
+        self._host.streams.refuse(exchange, reason, text[:REFUSAL_TEXT_MAX])
 
     @abstractmethod
     def _is_invited(self, frame: SyncEnd) -> bool:
@@ -182,8 +187,10 @@ class PushPullInitiator(_PushPullSession):
             self._done(0, NameTakenError(f"{exchange.address}: {text}"), peer)
 
         is_active = held is not None and STATE_BY_NUMBER[held.state].is_active
+        # A preflight has checked the name already; see ``JoinPreflight.open``.
         had_preflight = self._context.traits.looks_first
         must_check = self._joining and is_active and not had_preflight
+        # At an address that this process has or had, it would ack the probe itself.
         if must_check and held is not None and not self._host.refutation.is_mine(held.address):
             self._host.name_check.ask(held, done)
         else:

@@ -108,6 +108,7 @@ class Takeover:
         member, because anyone could put a name into ``vouched_by``.
         """
         member = entry.member
+        # A move that nobody verified can be taken back unverified; see ``TAKE_BACK_SECONDS``.
         if claim.address == member.address or not member.is_active or self._is_moving_back(claim):
             return False
         if origin.is_of(member) and claim.life == member.life:
@@ -116,6 +117,7 @@ class Takeover:
         return (
             voucher is None
             or not voucher.member.is_active
+            # A member cannot vouch for its own move.
             or voucher is entry
             or voucher.member.address != origin.address
         )

@@ -126,6 +126,7 @@ class Refutation:
         """
         context = self._context
         mine = context.me.member
+        # A refutation would undo our leave, and a lower incarnation loses to our claim anyway.
         if (
             context.leaving
             or mine.state is MemberState.LEFT

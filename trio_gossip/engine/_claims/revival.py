@@ -167,11 +167,11 @@ class RevivalCheck:
         if stone is not None and self.has_to_answer(claim, stone.state, origin):
             return True
         if origin.address == claim.address:
-            return False
+            return False  # First-hand, in a packet from the address that it claims.
         if stone is not None and self.is_from_elsewhere(claim, origin):
             return True
         if origin.peer == claim.name:
-            return False
+            return False  # First-hand, on a stream.
         if stone is not None and origin.reason is Reason.SYNCED:
             return True
         sender = origin.peer

@@ -103,6 +103,7 @@ class Claims:
         if type(claim) is Alive:
             whole = INCARNATION_JUMP_MAX
             jump = INCARNATION_JUMP_MAX
+        # Up to this value a claim is taken whole, whatever the table says.
         if claim.incarnation <= whole:
             return claim
         entry = context.table.get(claim.name)
@@ -114,6 +115,7 @@ class Claims:
         if claim.incarnation <= known + jump:
             return claim
         context.counters.increment("incarnation_far")
+        # The reply budget keeps one packet full of such claims from opening many streams.
         if entry not in (None, context.me) and not context.leaving and context.spend_answer():
             self._push_pull(entry.member.address, claim.name)
         return attrs.evolve(claim, incarnation=known + jump)
@@ -183,6 +185,8 @@ class Claims:
         # view in response, two members with different addresses for a third would respond to each
         # other forever.
         is_newer = entry.proven > claim.incarnation or held.state is not MemberState.ALIVE
+        # For a failed member even a relayed claim matters: if it is from a peer's table, the member
+        # may be alive beyond a partition, and ``on_stale_claim`` probes it.
         if held.state is MemberState.FAILED or (is_newer and origin.address == claim.address):
             self.revival.on_stale_claim(claim, held.address, origin)
         contradicts = claim.incarnation == held.incarnation and not describes_same_process(
@@ -239,6 +243,7 @@ class Claims:
         elif entry is context.me:
             self._accused(claim, origin)
         elif isinstance(claim, Suspect) and claim.accuser == claim.name:
+            # A member never suspects itself, so the claim is faulty or forged.
             context.counters.increment("suspect_of_itself")
         elif verdict is Verdict.OLD:
             self._stale_accusation(claim, entry, origin)
@@ -249,7 +254,7 @@ class Claims:
         elif isinstance(claim, Dead):
             self._ended(claim, entry, origin)
         elif (admitted := self.policy.admitted(claim, origin)) is None:
-            return
+            return  # The policy trusts none of the accusers.
         elif verdict is Verdict.CONFIRMED:
             self.policy.confirm(admitted, entry, tried)
         else:

@@ -155,6 +155,7 @@ class TableWriter:
             context.table.insert(member, now=context.now, rng=context.rng)
         else:
             context.table.replace(entry, member, now=context.now)
+        # A returning member still has the reap timer from when it failed or left.
         if has_joined and entry is not None:
             context.timers.cancel(("reap", name))
         elif has_ended:

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Final
 from trio_gossip._model.failures import DialFailure, RefusalReason
 from trio_gossip._model.members import MemberState
 from trio_gossip._util.lru import LRUDict
+from trio_gossip.codec._native.frames import REFUSAL_TEXT_MAX
 from trio_gossip.codec.messages import LineHeld, LineOpen, LineReleased
 from trio_gossip.engine._context import LIFELINE_PAUSE
 from trio_gossip.engine._streams.exchanges import Session
@@ -204,6 +205,7 @@ class Lifelines:
         before = self._next
         found = context.successors(context.now, self._is_eligible, self._wanted_count)
         self._next = [entry.member.name for entry in found]
+        # Only successors are dialled, so keeping other pauses would only grow the dictionary.
         self._pauses = {name: self._pauses[name] for name in self._next if name in self._pauses}
         for name, line in list(self._ours.items()):
             if name in self._next:
@@ -265,18 +267,23 @@ class Lifelines:
 
         The peer must be an active member. Unless the transport has authenticated it, it must
         connect from its advertised host, or from a host that its packets are known to come from.
+
+        Any name in ``exchange.names`` means that the peer is authenticated as ``frame.source``:
+        ``Accepting.frame`` in ``engine/_components.py`` has already refused a mismatch.
         """
         context = self._context
         entry = context.table.get(frame.source)
         if frame.target != context.name:
             self._streams.refuse(
-                exchange, RefusalReason.WRONG_MEMBER, f"this is {context.name}"[:200]
+                exchange, RefusalReason.WRONG_MEMBER, f"this is {context.name}"[:REFUSAL_TEXT_MAX]
             )
         elif not self._wanted_count:
+            # Lifelines are off. Respond like a version that does not know the frame, so that the
+            # peer waits ``PAUSE_MAX`` before it dials again; see ``_Lifeline.refused``.
             self._streams.refuse(exchange, RefusalReason.MALFORMED, "no lifelines here")
         elif context.leaving:
             self._streams.refuse(
-                exchange, RefusalReason.LEAVING, f"{context.name} is leaving"[:200]
+                exchange, RefusalReason.LEAVING, f"{context.name} is leaving"[:REFUSAL_TEXT_MAX]
             )
         elif (
             entry is None
@@ -287,6 +294,8 @@ class Lifelines:
         elif not self._make_room(frame.source):
             self._streams.refuse(exchange, RefusalReason.BUSY, "too many lifelines")
         else:
+            # A member dials only if it has no lifeline to us. So it has restarted or lost the
+            # former one without our noticing, and only the new one can reveal its crash.
             former = self._theirs.get(frame.source)
             if former is not None:
                 self._release(former)
@@ -349,8 +358,10 @@ class Lifelines:
         context = self._context
         lasted = context.now - line.since
         _, before = self._pauses.get(line.name, (0.0, 0.0))
+        # Double the pause after each failure, but start over if the lifeline had been stable.
         again = PAUSE_MIN if lasted > PAUSE_MAX else min(max(2 * before, PAUSE_MIN), PAUSE_MAX)
         self.back_off(line, again)
+        # A failed dial is no sign of a crash, because a firewall may block streams.
         if not line.is_held:
             return
         context.counters.increment(f"lifeline_{failure.value}")
@@ -363,6 +374,7 @@ class Lifelines:
         elif failure is DialFailure.ENDED:
             key = ("lifeline", line.name)
             at = context.now + self._probe_rank(line) * TURN_SECONDS
+            # If the lifelines in both directions close, the earlier turn stands.
             context.timers.set(key, min(at, context.timers.deadline(key)))
         elif failure is DialFailure.RESET and line.is_ours:
             # A firewall may reset the connection to a live process, and refuse the next connection

@@ -268,11 +268,16 @@ class Reach:
             for name in context.paths.latest(CALLERS_MAX)
             if (entry := context.table.get(name)) and context.is_remote(entry.member.address)
         ]
+        # This comes first, because an inbound ping proves only one direction: it still arrives if
+        # our outbound datagrams are blocked. Acks need no age limit, because our own probes keep
+        # renewing them, and one ack by datagram clears a member's record.
         if len(by_stream) >= wanted and all(by_stream):
             return False
+        # Pings must expire: when inbound datagrams become blocked, nothing replaces the last ones.
         since = self._recent
         callers = [source for at, source in self._pinged.values() if at > since]
-        # A ping from our own host counts only if no member runs on another host.
+        # A ping from our own host says nothing about the network. It counts only if no member on
+        # another host is alive, because ``tick`` then asks local members for the dial-back too.
         if any(map(context.is_remote, callers)) or (callers and not self._pick_remote(1)):
             return True
         return _combine([trial.datagrams for trial in self._round.found.values()], wanted)
@@ -388,6 +393,7 @@ class Witness:
             or entry is context.me
             or entry.member.address != request.address
             or len(self._requesters) >= TRIALS_MAX
+            # One at a time for each source, so that a single requester cannot take every slot.
             or source in self._requesters
             or not (context.table.knows_address(source) or context.spend_allowance(longest))
         ):
@@ -400,6 +406,7 @@ class Witness:
             context.outbox.packet(source, request.target, answer, piggyback=False)
 
         dial_back = _DialBack(self._probes, request.target, request.address)
+        # Without a free sequence number, the request is dropped.
         if dial_back.number() is not None:
             self._requesters.add(source)
             seconds = NACK_FRACTION * request.budget / 1000

@@ -123,8 +123,10 @@ class ProbeScheduler(Detector):
                 self._due[loop] = context.now + self._intervals[loop] * (
                     REST_FACTOR if is_relaxed else 1
                 )
+                # Share one deadline, even if ``_round`` has shifted one of the loops.
                 if loop is SCAN and context.config.ring_interval == context.config.scan_interval:
                     self._due[SCAN] = self._due[RING]
+                # While TCP keepalive watches the successors, the ring loop is paused.
                 if loop is SCAN or not is_relaxed:
                     self._round(loop, is_relaxed=is_relaxed)
         context.timers.set(("probe_tick", 0), min(self._due.values()))
@@ -138,6 +140,8 @@ class ProbeScheduler(Detector):
         if loop is SCAN:
             self._rounds += 1
         entry = None
+        # While the ring loop is paused, some scans take its place: a process may hang although its
+        # host still responds to keepalive.
         if loop is RING or (is_relaxed and self._rounds % RING_EVERY == 0):
             entry = next(iter(context.successors(context.now, self._is_ring_target, 1)), None)
         if entry is None and loop is SCAN:
@@ -238,6 +242,8 @@ class ProbeScheduler(Detector):
         entry = None if name is None else context.table.get(name)
         if name is None or entry is None or entry is context.me or context.leaving:
             return
+        # One probe is enough, and a suspect is being probed already. The rate limit comes last, so
+        # that only errors that lead to a probe use it up.
         if (
             name in self._busy
             or entry.member.state is not MemberState.ALIVE

@@ -113,6 +113,7 @@ class SuspicionTracker(SuspicionPolicy):
         if (
             entry is None
             or not entry.member.is_active
+            # The member has raised its incarnation since the round began, so it was alive.
             or entry.member.incarnation > probe.accused
             # The name was reaped and forgotten, and then rejoined at a far lower incarnation.
             or probe.accused - entry.proven > INCARNATION_JUMP_MAX
@@ -123,6 +124,8 @@ class SuspicionTracker(SuspicionPolicy):
         fresh = self._suspicion(entry, probe.accused, probe.findings, probe.silent_for)
         fresh.probed = probe.began
         fresh.tried = probe.tried()
+        # The private stage only serves to wait out a short outage. Skip it if the member is
+        # suspected already, or if a refused connection suggests that the process is gone.
         if (
             suspicion is not None
             or fresh.evidence is Evidence.REFUSED

@@ -181,6 +181,7 @@ class GapRecovery(Service):
         if entry is None or not context.is_peer(source, entry.member.address) or not mask:
             return
         self._numbers.observe(epoch, first + mask.bit_length() - 1)
+        # With nothing kept, there is no last counter to tell gone broadcasts from unsent ones.
         if not self._kept:
             return
         last = next(reversed(self._kept))
@@ -190,6 +191,7 @@ class GapRecovery(Service):
             message = self._find(epoch, first + at)
             if message is not None:
                 found.append(message)
+            # A higher counter has not been used yet, so it must not be reported as gone.
             elif first + at < last:
                 gone |= 1 << at
         if gone and context.spend_answer():
@@ -238,6 +240,8 @@ class GapRecovery(Service):
         """Request the broadcasts that are overdue, and give up on those requested too often."""
         now = self._context.now
         gaps = self._gaps
+        # ``MOMENT`` covers a timer that rounding fires early, which would else be set again
+        # forever.
         while gaps and gaps[0].ask_at <= now + MOMENT:
             gap = gaps[0]
             missing = self._seen.missing(gap.origin, gap.epoch, gap.first, gap.mask)

@@ -98,6 +98,8 @@ class InOrder:
             return
         counter = message.counter
         sender = self._sender(message.origin, message.epoch)
+        # Each process starts counting just above a multiple of ``LIFE_STEP``. A long-lived one
+        # passes such counters too, which shows if a lower one is delivered or held.
         is_first = sender.next_counter == 1 and counter % LIFE_STEP == 1
         if is_first and counter < min(sender.held, default=math.inf):
             # This is the first broadcast of the sender's process, so it has no predecessors.
