@@ -46,6 +46,7 @@ if TYPE_CHECKING:
 
 
 def _is_alone(simulation: Simulation, process: Process) -> bool:
+    """Return whether a process has fewer active members than half of the running processes."""
     return 2 * active_count_of(process) < len(simulation.processes)
 
 
@@ -342,6 +343,7 @@ class GoneIsKnown(Checker):
             # A watcher that leaves in the meantime is exempt, even if it rejoins.
             gone.watchers = [other for other in gone.watchers if not other.engine.is_leaving]
             if others or self.strangers_spoke or not gone.watchers:
+                # No verdict: the bound holds only for the watchers of an otherwise healthy cluster.
                 self._gone.remove(gone)
             elif simulation.now - gone.at > gone.seconds:
                 self._gone.remove(gone)
@@ -395,7 +397,7 @@ class BuriedComesBack(Checker):
             if (
                 not uses_evidence_detector(subject)
                 or subject.engine.is_leaving
-                or _is_alone(simulation, subject)
+                or _is_alone(simulation, subject)  # It knows under half of the members.
             ):
                 self._since.pop(subject, None)
                 continue

@@ -105,6 +105,7 @@ class LegalTransitions(Checker):
         before = states.get(name)
         allowed, after = TRANSITIONS[type(event)]
         reaped = after is None
+        # ``MemberReaped`` carries the removed entry, which is still in its previous state.
         if before not in allowed or event.member.state is not (before if reaped else after):
             self.wrong(
                 f"{process.name}: illegal {type(event).__name__} of"
@@ -212,12 +213,17 @@ class EventsMatchTable(PeriodicChecker):
 
 
 MISSED_LEAVES_SHARE: Final = 0.1
-"""Fraction of members that may miss a leave message, having been cut off or paused at that
-moment.
+"""Fraction of the notified peers, summed over all leaves of a run, that may miss a leave message,
+having been cut off or paused at that moment.
 """
 
 MISSED_LEAVES_ALLOWED: Final = 3
-"""Number of members that may always miss a leave message, however small the cluster."""
+"""Number of misses that the total of a run may reach, if that is more than the share allows."""
+
+MISSED_BY_ALL_PEERS_MIN: Final = 3
+"""Number of notified peers from which one leave that all of them miss is a violation by itself,
+whatever the total of the run. With fewer peers, the misses only count towards that total.
+"""
 
 
 class GoodbyeBelieved(Checker):
@@ -245,6 +251,7 @@ class GoodbyeBelieved(Checker):
     def taken(self, process: Process) -> None:
         for name, incarnation in self._leaves:
             entry = process.engine.member(name)
+            # An entry that was removed in this turn does not contradict the leave.
             if entry is None or entry.state is MemberState.LEFT or entry.incarnation > incarnation:
                 self.ok()
             else:
@@ -292,6 +299,7 @@ class LeaveIsLeft(Checker):
         self._notified = 0
         self._missed: list[str] = []
         self._knew: dict[Process, dict[str, None]] = {}
+        """The names of the notified peers of each process that has begun to leave."""
 
     def changed(self, process: Process, name: str, before: TableEntry, after: TableEntry) -> None:
         if name == process.name and after is not None and after.state is MemberState.LEFT:
@@ -307,25 +315,32 @@ class LeaveIsLeft(Checker):
         return entry is not None and entry.is_active and entry.incarnation == leaver.incarnation
 
     def ended(self, process: Process, how: str) -> None:
+        """Count the notified peers that missed a completed leave, and report if all of them did."""
         excuses = self.simulation.excuses
         if how != "left" or excuses.covers(process.name):
             return
-        told = self._notified
-        missed = len(self._missed)
+        told = 0
+        missed = 0
         knew = self._knew.pop(process, {})
         for name, other in self.simulation.processes.items():
             entry = other.engine.member(process.name)
-            if entry is None or not other.can_run or excuses.covers(name):
+            if entry is None:
+                # A notified peer had an entry, so it has since reaped it or restarted. Its table
+                # does not show whether the leave arrived.
                 continue
+            if not other.can_run or excuses.covers(name):
+                continue  # the leave may be waiting in the peer's queue, or lost to a fault
             if name not in knew:
                 continue  # the peer could not be notified, or did not know this process
+            told += 1
             self._notified += 1
             if entry.state is not MemberState.LEFT:
+                missed += 1
                 self._missed.append(f"{name} lists {entry.name} as {entry.state}")
             else:
                 self.ok()
-        told, missed = self._notified - told, len(self._missed) - missed
-        if told == missed >= MISSED_LEAVES_ALLOWED:
+        # Other misses are judged in ``finish``, against the allowance for the whole run.
+        if missed == told and told >= MISSED_BY_ALL_PEERS_MIN:
             self.wrong(f"none of {told} members learned that {process.name} left")
 
     def finish(self) -> None:
@@ -351,6 +366,7 @@ class JoinOutcome(Checker):
 
     def turned(self, process: Process, outputs: list[Output]) -> None:
         for output in outputs:
+            # A join dials an address without knowing the name of the member there.
             if type(output) is OpenExchange and output.peer_name is None:
                 running = self.simulation.processes.values()
                 seed = next(
@@ -362,6 +378,7 @@ class JoinOutcome(Checker):
                         self._seeds[process, token] = seed
 
     def completed(self, process: Process, complete: Complete) -> None:
+        """Check the result of a join against the seed that ``turned`` recorded for it."""
         key = (process, complete.token)
         if key not in self._seeds:
             return  # The command was not a join.
@@ -426,6 +443,8 @@ class VerdictHasCause(Checker):
 
 @attrs.define
 class _Known:
+    """A member's ``life`` in the last event about it, and whether that event ended the life."""
+
     life: int
     is_over: bool
 
@@ -447,6 +466,7 @@ class LivesApart(Checker):
         """
 
     def event(self, process: Process, event: Event) -> None:
+        """Check that a ``life`` changes only in a join that follows the end of the previous one."""
         if not isinstance(event, MemberEvent):
             return
         name = event.member.name

@@ -196,6 +196,14 @@ class KeysChanged(Checker):
     def _compare(
         self, report: KeyReport, asked: float, *, alone: bool, refused: bool = False
     ) -> None:
+        """Compare each answer in a report with the operation, and with the member's keyring.
+
+        Args:
+            report: The report of the command.
+            asked: The virtual time at which the command began.
+            alone: True if no other operator may have changed keys since then.
+            refused: True if the change was refused, so that no member should have applied it.
+        """
         for name, answer in report.answers.items():
             if not answer.keys:
                 continue  # the member did not answer
@@ -207,13 +215,14 @@ class KeysChanged(Checker):
             if process is None or process.seal is None:
                 continue
             if self._starts.get(name, 1) > 1 and process.started_at > asked:
-                continue
+                continue  # the answer may be that of the member's previous process
             ring = process.seal.key_ids
             if ring == answer.keys:
                 self.ok()
             elif alone:
                 self.wrong(f"{name} reported keys {answer.keys}, but has {ring}")
             elif refused and report.operation != "remove" and _is_done(report, ring):
+                # ``remove`` is exempt, because the other operator may have removed the same key.
                 self.wrong(f"{name} has {ring}, though {report.operation} was refused")
 
 

@@ -386,11 +386,13 @@ class Quiescence(Settling):
     def news_sent(
         self, process: Process, news: Messages, address: Address, *, answering: bool
     ) -> None:
+        """Treat a new broadcast as a disturbance, and note any update sent by a resting cluster."""
         if self._calm is None:
-            return
+            return  # Faults are still being injected.
         for message in news:
             if isinstance(message, Broadcast | Announce) and message.origin == process.name:
                 key = (message.epoch, message.counter)
+                # Retransmissions do not count, or a queue that never drains would excuse itself.
                 if key > self._last_broadcast.get(process, (0, 0)):
                     self._last_broadcast[process] = key
                     self.disturbed()  # the application sent a new broadcast

@@ -140,12 +140,15 @@ class SimulatedMachine:
         process.lacks_seeds = not arguments.get("join")
         found |= own_keys(name, process.keys)
         if self._host is not None:
+            # On a shared host, a process keeps its own addresses, and starts from the clock like a
+            # real one unless it was given an incarnation (see ``START_SECONDS``).
             return found | {"incarnation": self._given["incarnation"]}
         port = parse_address(arguments.get("bind", name)).port or PORT_DEFAULT
         if given("wire") not in (None, "native") and not is_ip(name):
-            network._give_ip(process)
+            network._give_ip(process)  # memberlist's format has no host names.
         found |= {"bind": f"{name}:{port}", "advertise": process.ip or None}
         if isinstance(config, Config):
+            # An ``advertise`` argument of None would leave the config's real address in force.
             found["config"] = attrs.evolve(config, advertise=None)
         return found
 

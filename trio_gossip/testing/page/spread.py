@@ -247,7 +247,7 @@ class Spread:
         rumour = self._open.get(at)
         if rumour is None:
             if state not in _ACCUSING:
-                return
+                return  # Only a suspicion, a failure or a leave starts a rumour.
             if not runs and state in _GONE:
                 return  # The rumour of the subject's end is closed, and this belief agrees with it.
             rumour = self._start_rumour(time, at, subject)

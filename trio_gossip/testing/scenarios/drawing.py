@@ -116,6 +116,7 @@ def random_scenario(
     if wire == "memberlist":
         return on_memberlist(random_scenario(seed, nodes=nodes, gentle=gentle))
     rng = _generator("scenario", seed)
+    # Drawn even if ``gentle`` is given, so that the later draws do not depend on whether it was.
     drawn = rng.random() < 0.5
     is_gentle = drawn if gentle is None else gentle
     count = rng.randint(*nodes)

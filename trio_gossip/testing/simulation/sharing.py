@@ -258,7 +258,7 @@ class SharedTable(Membership):
         size = self._slots
         chosen: list[Entry] = []
         if count <= 0:
-            return chosen
+            return chosen  # The loop below checks the count only after it has chosen an entry.
         # A small table is searched completely, and a large one with up to three draws per slot.
         is_small = size < 3 * count
         draws = (int(rng.random() * size) for _ in range(3 * size))
