@@ -70,11 +70,13 @@ class AddedJobs:
             raise ClusterStoppedError
         job = self._jobs.board.jobs.get(name)
         earlier = self._scopes.get(name)
+        # The calls of an added job are left to the next test, which knows whether it was removed.
         has_program_call = job is not None and job.calls and not job.spec.is_added
         # A removed job can be added again at once, although its task is still ending.
         is_added = earlier is not None and not earlier.cancel_called
         if has_program_call or is_added:
             raise LocalProtocolError(f"this member already has the job {spec.key!r}")
+        # A job that is added again takes the place of its earlier scope.
         if len(self._scopes) >= ROWS_MAX and earlier is None:
             raise LocalProtocolError(f"a member can have at most {ROWS_MAX} jobs")
         scope = trio.CancelScope()

@@ -253,6 +253,7 @@ class JobCalls(ABC):
             if run.span is not None:
                 run.span.end(outcome.name.lower(), result if failure != NO_FAILURE else None)
             duty.end(trio.current_time(), outcome, failure)
+            # The run has given up waiting for its thread. A stopped member starts no further run.
             if run.thread is not None and not (run.thread.done() or host.stopped):
                 self._leave_thread(job.name, run.thread)
             self.signal(job)
@@ -260,7 +261,7 @@ class JobCalls(ABC):
             # A function that watches owners(), or was told to stop, may return with work left. That
             # must not keep the key's owner from running the job.
             duty.may_be_final = not (run.checks_owners or run.scope.cancel_called)
-            if run.defers_to_owner:
+            if run.defers_to_owner:  # it has seen that another member owns its key
                 self.board.pass_on(job, to_owner=True)
         return result
 

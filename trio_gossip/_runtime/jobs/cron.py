@@ -39,6 +39,7 @@ class Cron(Schedule):
     """
 
     def __init__(self, expression: object, zone: object) -> None:
+        """Parse an expression, and reject one that is malformed or never matches."""
         if not isinstance(expression, str):
             raise TypeError(f"a cron expression is text, not {type(expression).__name__}")
         fields: list[str] = []

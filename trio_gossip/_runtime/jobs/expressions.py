@@ -63,6 +63,7 @@ def translate(expression: str) -> tuple[list[str], str | None]:
         raise ValueError("Quartz and Spring number the days differently, so write MON to SUN")
     # The last Friday, FRIL, becomes 5L.
     weekday = re.sub(f"({'|'.join(_DAYS)})(?=L)", lambda name: str(_NUMBERS[name[0]]), weekday)
+    # Quartz writes "?" for whichever of the two day fields does not restrict the date.
     if day == "?":
         day = "*"
     if weekday == "?":

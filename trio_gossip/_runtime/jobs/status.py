@@ -125,9 +125,8 @@ def status_of(board: Board, config: Config, name: bytes) -> JobStatus:
     # With an offer or a schedule, the key has since been used for another kind of job.
     is_finished_once = record.is_done and not offers and due is None
     if is_finished_once and result.outcome is not RunOutcome.SUCCEEDED:
-        result = Result(
-            outcome=RunOutcome.SUCCEEDED
-        )  # a later attempt had not heard of the success
+        # The result is that of a later attempt, which had not heard of the success.
+        result = Result(outcome=RunOutcome.SUCCEEDED)
     last_outcome = None
     if result.outcome is not RunOutcome.NONE:
         last_outcome = result.outcome.name.lower().replace("_", " ")

@@ -188,6 +188,7 @@ class StoreFile:
         page = _Page()
         with self._transaction(is_writing=False) as database:
             last_id = self._identify(database)
+            # The check reads the whole file, so it runs once for each file, before any row is used.
             is_first_page = not self.is_checked and not self._cursor
             if is_first_page:
                 _check_integrity(database)

@@ -110,6 +110,7 @@ def _check_backup_target(store: str, target: Path) -> None:
             f"a member has used the target as its store ({lock_file} exists); the store comes"
             " first, and if the target is only a backup, remove it"
         )
+    # An empty file has nothing to lose.
     if target.exists() and target.stat().st_size and not _is_store(target):
         raise UnusableError("the target exists, and is no earlier backup; choose another path")
 

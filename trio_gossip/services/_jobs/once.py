@@ -54,7 +54,7 @@ class OnceDuty(Duty):
         job = self.job
         if self.has_failed:
             return True
-        if self._record.is_done:
+        if self._record.is_done:  # a success counts even if it came after the limit
             return False
         if not (spec.attempts or spec.timeout):  # such a call goes on even if others give up
             return False
@@ -77,9 +77,8 @@ class OnceDuty(Duty):
         if self._record.given_up > job.first_token:
             self.has_failed = True
         elif self._is_spent(failures, now):
-            self._write(
-                JobRecord(given_up=self._board.next_serial())
-            )  # ends the other limited calls
+            # This ends the other calls with limits too.
+            self._write(JobRecord(given_up=self._board.next_serial()))
             self.has_failed = True
         return self.has_failed
 
@@ -113,12 +112,14 @@ class OnceDuty(Duty):
         return failures > 0 and now >= self._last_attempt_at and not is_attempt_running
 
     def advance(self, now: float) -> float:
-        """See :class:`Duty`."""
+        """Take the next step towards a success, or end the call; see :class:`Duty`."""
         job = self.job
+        # A revoked runner stops waiting, as its record is never confirmed (see Board._supervise).
         if self._has_turn and job.recorded and not job.is_revoked:
             return math.inf  # the attempt or the success has not been acknowledged yet
         if self._record.is_done:
-            # The runner delivers the function's last writes before it releases the job.
+            # The runner delivers the function's last writes before it releases the job. So the
+            # other calls return only then, or after a time limit.
             self.abandon()
             self._return_at = min(self._return_at, now + RELEASE_SECONDS)
             self.is_over = not self._board.rivals.has_runner(job) or now >= self._return_at
@@ -129,6 +130,7 @@ class OnceDuty(Duty):
 
         until_limit = self._seconds_until_limit(now)
         if self._retry_at < math.inf:  # an attempt has failed here
+            # The pause keeps the job here to limit the rate of attempts, but delays no handover.
             if now < self._retry_at and not job.is_stopping:
                 return min(self._retry_at - now, until_limit)
             self._retry_at = math.inf

@@ -86,7 +86,7 @@ class PeriodicDuty(Duty):
             self._requests.remove(ended)
 
     def advance(self, now: float) -> float:
-        """See :class:`Duty`."""
+        """Confirm the announced step, or announce the next one; see :class:`Duty`."""
         job = self.job
         wall = self._board.wall_us()
         if self._has_turn:  # a step has been announced
@@ -94,6 +94,7 @@ class PeriodicDuty(Duty):
                 self.abandon()
             elif not job.recorded:  # the other members have acknowledged it
                 self._confirm(wall)
+        # A step that still has the turn may be the one that serves the triggers.
         if job.phase is not JobPhase.RUNNER and not self._has_turn:
             _report(self._requests, RunOutcome.NONE)  # the triggers have to ask the next runner
         # While there is a second runner, no record would be confirmed.
@@ -144,9 +145,8 @@ class PeriodicDuty(Duty):
         old = before.mark
         if step.action is Action.REPEAT:
             crashes = old.crashes
-            if (
-                old.stage is not PeriodStage.INTERRUPTED
-            ):  # its member never said how the attempt ended
+            # With any other stage, its member never said how the attempt ended.
+            if old.stage is not PeriodStage.INTERRUPTED:
                 crashes += 1
             mark = old._replace(serial=serial, stage=PeriodStage.BEGUN, at=wall, crashes=crashes)
             return before._replace(mark=mark)
@@ -181,6 +181,7 @@ class PeriodicDuty(Duty):
         action = self._action
         record = self._record
         mark = self._announced.mark
+        # The acknowledgements have brought any other member's step, or set-back, into the record.
         is_ours = record.epoch == self._announced.epoch and record.mark == mark
         # A second attempt is not checked, or slow acknowledgements would stop the schedule.
         self._was_late = not self._was_late and self._is_too_late(wall)
@@ -198,7 +199,7 @@ class PeriodicDuty(Duty):
 
         if action is Action.TRIGGER and self._requests:  # all requests may have been withdrawn
             self._make_due()
-        elif mark.stage is PeriodStage.BEGUN:
+        elif mark.stage is PeriodStage.BEGUN:  # the step runs or repeats a period
             self._count_missed(record.counted, mark.period - 1)
             self._make_due()
         else:
@@ -248,9 +249,7 @@ class PeriodicDuty(Duty):
             return
         if result.serial == old.serial and result.outcome > RunOutcome.INTERRUPTED:
             return  # it has timed out, raised or succeeded, although its mark does not say so
-        if (
-            old.stage is PeriodStage.BEGUN
-        ):  # its member was lost, or it would have changed the stage
+        if old.stage is PeriodStage.BEGUN:  # its member was lost, or it would have changed this
             lost = Result(old.serial, outcome=RunOutcome.INTERRUPTED, since=old.at)
             self._write_result(lost, is_failure=True)
         if self._action is Action.REPEAT:  # the period runs again, so it is not missed

@@ -126,6 +126,8 @@ class Quorum:
             version = job.recorded
             if version > seen_by_awaited:
                 return False
+            # Half of all is needed as well, as the alive members may be the small side of a
+            # partition.
             if version <= min(seen_by_alive, seen_by_half):
                 return True
             if job.spec.schedule is None:  # a once-only job must hear of a success on any member

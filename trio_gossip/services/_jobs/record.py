@@ -242,6 +242,7 @@ def _merge_marks(one: Mark, other: Mark) -> Mark:
     if one == other:
         return one
     winner = max(one, other, key=_rank)
+    # Only two attempts at the same period can conflict. A mark with the serial 0 is no attempt.
     if one.period != other.period or not (one.serial and other.serial):
         return winner
     # Attempts that knew of each other have the same origin.

@@ -99,6 +99,7 @@ def decode_record_untrusted(data: bytes) -> JobRecord:
             record = _with_details(record, data[at:])
     except (struct.error, ValueError):  # too short, or an unknown stage or outcome
         raise DecodeError("field") from None
+    # Later serials and times are computed from these, and must still fit their fields.
     if prefix != RECORD_PREFIX or record.newest > TOKEN_MAX or _latest_time(record) > TIME_MAX:
         raise DecodeError("field")
     return record

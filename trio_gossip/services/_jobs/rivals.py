@@ -91,8 +91,8 @@ class Rivals:
             return row.token > job.token  # a sticky job stays with its newer runner
         return self._is_ahead(job, peer)
 
-    def has_owner(self, job: Job) -> bool:
-        """Return whether another member owns a job's key."""
+    def is_owned_by_another(self, job: Job) -> bool:
+        """Return whether another member owns a job's key, whether or not it offers the job."""
         return any(self._outranks(job, peer) for peer in self._tables.peers.values())
 
     def may_be_outbid(self, job: Job) -> bool:

@@ -79,6 +79,7 @@ def next_step(
     if spec.again and mark.is_unfinished:
         action = Action.REPEAT if _may_repeat(mark, spec, now) else Action.SKIP
         return ScheduleStep(action, mark.period)
+    # 0 is an unknown schedule, as from a release without records, and so is no sign of a change.
     if mark.schedule not in (0, schedule.id):
         # The schedule has changed. Nothing was owed before the old schedule was due.
         return ScheduleStep(Action.START, max(position, min(now, mark.due - 1)))

@@ -452,12 +452,13 @@ class Tables:
             for name in list(takewhile(lambda name: peer.owed[name] <= peer.acked, peer.owed)):
                 del peer.owed[name]
 
+        # A message that was overtaken must not bring back an older stamp or list of rivals.
         is_latest = message.head >= peer.head and message.stamp >= peer.stamp
         peer.head = max(peer.head, message.head)
         # The changes apply only if they leave no gap after those that we have, and add to them.
         if message.base <= peer.received < message.upto:
             if not self._apply_rows(peer, message):
-                return
+                return  # entries that were not stored must not be acknowledged
             self._apply_records(peer, message)
             peer.received = message.upto
 
@@ -467,7 +468,7 @@ class Tables:
             peer.complete = peer.head
             peer.stamp = message.stamp
             peer.heard_at = now
-            if message.complete >= peer.seen:
+            if message.complete >= peer.seen:  # the rivals can change while the version stays
                 peer.seen = message.complete
                 peer.rivals = message.rivals
                 # An echo from the future must not extend a lease.

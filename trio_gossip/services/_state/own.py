@@ -160,6 +160,8 @@ class OwnStore(Store):
             return Outcome.KNOWN  # the record is from before the owner's restart
         if is_ours:
             outcome = self._refute(record, now_ms)
+            # _refute may have started a new generation, which makes the tombstone obsolete. One
+            # from the future is not kept either, since peers reject it as above.
             is_own_deletion = not record.is_live and record.gen == self.gen
             if outcome is Outcome.KNOWN and is_own_deletion and not is_from_future:
                 # Peers keep this tombstone or its horizon, so the digests can only become equal if
@@ -167,7 +169,7 @@ class OwnStore(Store):
                 # rewritten, and it is no news to gossip.
                 self._merge(record, now_ms, is_horizon=is_horizon)
             return outcome
-        if generation < record.gen:
+        if generation < record.gen:  # the owner has restarted, so its earlier keys are void
             self._end_generation(record.writer)
         return self._merge(record, now_ms, is_horizon=is_horizon)
 
@@ -218,7 +220,8 @@ class OwnStore(Store):
         """Correct another member's record of a key that this member owns."""
         if (record.gen, record.version) > (self.gen, self._latest_versions[self.name]):
             # The record is forged, or is from a process that ran before the clock was set back.
-            # Peers accept the larger generation, so ours has to exceed it.
+            # Peers accept the larger generation, so ours has to exceed it. That rewrites all of our
+            # keys, so its rate is limited, in a way that a clock set back cannot prolong.
             if abs(now_ms - self._reborn_ms) < REBIRTH_MS:
                 self.increment("state_rebirth_held")
                 return Outcome.REJECTED
