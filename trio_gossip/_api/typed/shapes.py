@@ -127,6 +127,8 @@ def is_unchanged(sent: Any, read: Any) -> bool:
 
         # A model keeps extra fields outside of its __dict__, and has None there if it allows none.
         is_closed_model = getattr(sent, "__pydantic_extra__", False) is None
+        # Equal fields prove nothing across classes: a subclass that is read back as its base has
+        # lost the fields that it adds, and the loop below would not visit them.
         if is_closed_model and sent.__class__ is read.__class__:
             sent_fields = sent.__dict__
             # Without rows, there is nothing to gain over the model's own ==.

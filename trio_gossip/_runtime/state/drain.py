@@ -192,7 +192,11 @@ class DrainWrites:
             status = await self._hand_to(name)
             heirs[name] = status
             if status is not None:
+                # The writes have reached a peer, even if it is leaving. Whether the shared keys
+                # outlive that peer is a separate question, which `flush` settles.
                 self._flushed = written
+                # A leaving peer's store is only a fallback (see `_keeps_keys`): it gives the state
+                # to no running member, so the search for one that stays goes on.
                 if not status.is_leaving:
                     # The state is safe. The other running handovers get a moment to add copies.
                     scope.deadline = min(scope.deadline, trio.current_time() + MORE_COPIES_SECONDS)

@@ -232,15 +232,23 @@ class Claims:
     def accusation(
         self, claim: Suspect | Dead, origin: ClaimOrigin, tried: tuple[str, ...] = ()
     ) -> None:
-        """Handle a suspect or dead claim. A dead claim by the member itself is a leave."""
+        """Handle a suspect or dead claim. A dead claim by the member itself is a leave.
+
+        ``tried`` names the paths on which this member itself probed the suspect, for the events. It
+        is empty for a claim from another member.
+        """
         context = self._context
+        # A leave is clamped too: anyone can forge one, and the member must be able to refute it.
         claim = self._clamp(claim)
         entry = context.table.get(claim.name)
         verdict = verdict_on(claim, entry)
         if entry is None:
+            # No tombstone is left: it needs the member's address, which an accusation lacks.
             is_suspect = isinstance(claim, Suspect)
             context.counters.increment("suspect_unknown" if is_suspect else "dead_unknown")
         elif entry is context.me:
+            # This precedes the test for staleness, because the sender of a stale accusation has
+            # missed our refutation, and gets it again even if it is not the accuser.
             self._accused(claim, origin)
         elif isinstance(claim, Suspect) and claim.accuser == claim.name:
             # A member never suspects itself, so the claim is faulty or forged.

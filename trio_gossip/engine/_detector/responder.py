@@ -194,7 +194,7 @@ class PingResponder:
         slot_key = source if context.table.knows_address(source) else None
         requester = self._requester(message, source)
         if (
-            entry is context.me
+            entry is context.me  # we would ping ourselves, which tests no path to the target
             or requester is None
             or self._relays[slot_key] >= RELAYS_EACH_MAX
             or self._relays.total() >= RELAYS_MAX
@@ -209,10 +209,14 @@ class PingResponder:
         # The nack must arrive before the requester's round ends. memberlist's intermediary waits
         # for its own whole probe timeout, which with the defaults is always too late.
         config = context.config
+        # The budget is only the requester's word, and must not hold a slot for longer than a probe
+        # round takes at the worst local health.
         longest = config.awareness_max * config.probe_interval
         patience = min(max(NACK_FRACTION * message.budget / 1000, RELAY_SECONDS_MIN), longest)
         ended = partial(self._ended, message, requester, slot_key)
         relayed = _RelayedProbe(self._probes, entry.member, patience, ended)
+        # Without a free sequence number, no ping can be sent, and a nack would blame the target.
+        # `ProbeTable.draw` counts the dropped request as `questions_full`.
         if relayed.number() is not None:
             self._relays[slot_key] += 1
             relayed.start(has_ended=self._lifelines.has_ended(message.target))

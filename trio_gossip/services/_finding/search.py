@@ -117,6 +117,8 @@ class Search:
         if self.step is SearchStep.SURVEYING:
             self._read_survey(now)
         is_dialling_silent = self.step is SearchStep.DIALLING_SILENT
+        # An earlier join does not end this step: the silent processes may be older members that the
+        # joined one does not know. Once one of them is joined, its table brings in those it knows.
         if is_dialling_silent and (self._has_joined_silent or now >= self.deadline):
             self._dialling.clear()  # the other silent processes may never respond
             self.deadline = math.inf

@@ -258,7 +258,9 @@ class NativeSealer:
         # HELLO, WELCOME and RESET each have a budget, and all have the same size.
         if kind not in self._budgets or len(data) != OVERHEAD + BODY_BYTES:
             return self._unsealed(data, source, now)
-        # The cheap checks and the rate limit come before any cryptography.
+        # The cheap checks and the rate limit come before any cryptography. `_drop_early` is the
+        # only defence against a replayed HELLO, which would decrypt. It precedes the budget, so
+        # that replays cannot use that up.
         if self._drop_early(kind, data):
             return _NOTHING
         if not self._budgets[kind].try_acquire(now):
