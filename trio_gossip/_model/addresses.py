@@ -75,13 +75,15 @@ def parse_address(text: str, *, default_port: int = PORT_DEFAULT) -> Address:
         raise ValueError(f"{text!r} has no host; write HOST:PORT")
     if any(character.isspace() or not character.isprintable() for character in host):
         raise ValueError(f"{text!r} has a blank or unprintable character in the host")
-    if len(host.encode("utf-8", "replace")) > HOST_BYTES_MAX:
+    if len(host.encode("utf-8")) > HOST_BYTES_MAX:
         raise ValueError(f"the host in {text[:40]!r}... is longer than {HOST_BYTES_MAX} bytes")
     if host.isdecimal():  # probably a port, but a resolver would read it as an IPv4 address
         raise ValueError(f"{text!r} has a number for a host; write HOST:PORT")
     if port_text is None:
         port = default_port
-    elif not re.fullmatch(r"0*[0-9]{1,5}", port_text, re.ASCII) or int(port_text) > 65535:
+    # int() alone would accept signs, blanks, underscores and the digits of other scripts. Leading
+    # zeros do not count towards the five digits.
+    elif not re.fullmatch(r"0*[0-9]{1,5}", port_text) or int(port_text) > 65535:
         raise ValueError(f"{text!r} has no valid port; it is a number from 0 to 65535")
     else:
         port = int(port_text)

@@ -155,7 +155,7 @@ class NativeCodec:
             raise DecodeError("oversized")
         count, start = _packet_count(data)
         # Our own cluster mark is recognized by its bytes, and needs no decoding. A mark that is the
-        # only message stays, because the code below needs at least one.
+        # only message stays, because engine/_context.py reads the last item of the result.
         if self._mark and count > 1 and data.endswith(self._mark):
             data = data[: -len(self._mark)]
             count -= 1
@@ -172,7 +172,9 @@ class NativeCodec:
         if updates is not None:
             return updates
         messages = [_decode_message(item) for item in load_arrays_untrusted(data, start, count)]
-        # A mark that was not removed above differs from ours, or this member has none yet.
+        # A mark that was not removed above differs from ours, or this member has none yet. A
+        # packet without a mark passes: a member that was given no cluster name may join a named
+        # cluster, and sends no mark until it has adopted the id (see docs/wire.rst, "Cluster id").
         last = messages[-1]
         if type(last) is Belongs and fields.are_other_clusters(last.cluster, self._cluster):
             raise DecodeError("cluster")

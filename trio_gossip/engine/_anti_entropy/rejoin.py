@@ -75,7 +75,9 @@ ACK_SECONDS: Final = 5.0
 """Seconds to wait for a lost member to ack a rejoin ping."""
 
 DIALS_MAX: Final = 16
-"""Maximum number of concurrent streams to lost members. Beyond the limit, attempts use packets."""
+"""Maximum number of concurrent streams to lost members. Beyond the limit, attempts use packets if
+they can. An attempt to reach a seed cannot.
+"""
 
 SCAN_INTERVAL: Final = 0.1
 """Minimum seconds between two scans for attempts that are due."""
@@ -241,12 +243,13 @@ class Rejoin:
     def _try(self, address: Address, lost: _Lost) -> None:
         """Try to reach a lost address once, by a stream or by a ping whose ack opens a stream."""
         context = self._context
-        is_seed = address in self._seeds
+        # A seed stands for whichever member listens there now. Its last member's name is of no use:
+        # a successor with another name would not ack a ping for it.
+        name = None if address in self._seeds else lost.name
         # A ping needs a name, and carries the claim that the member must refute to return. Without
-        # that claim, a stream is the only way, even above ``DIALS_MAX``.
-        held = (
-            None if is_seed or lost.name is None else self._claim_builder.claim_to_refute(lost.name)
-        )
+        # that claim, a stream is the only way, even above ``DIALS_MAX``. Streams to seeds are still
+        # bounded, by ``SEEDS_MAX`` and because ``open`` keeps one for each address.
+        held = None if name is None else self._claim_builder.claim_to_refute(name)
         may_dial = len(self._dialling) < DIALS_MAX
         # On protocols with a preflight, always prefer a stream: a peek does not disturb an
         # unrelated process that has taken over the address. Otherwise use one now and then, in case
@@ -254,7 +257,7 @@ class Rejoin:
         if held is None or (
             may_dial and (context.traits.looks_first or context.rng.random() * STREAM_EVERY < 1.0)
         ):
-            if self.open(address, None if is_seed else lost.name):
+            if self.open(address, name):
                 context.counters.increment("rejoin_tried")
             return
         context.counters.increment("rejoin_tried")

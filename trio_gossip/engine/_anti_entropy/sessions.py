@@ -186,9 +186,12 @@ class PushPullInitiator(_PushPullSession):
             text = f"the name {local.name} is taken by the process at {held.address}"
             self._done(0, NameTakenError(f"{exchange.address}: {text}"), peer)
 
+        # A holder that has failed or left has given up the name, as before an ordinary restart.
         is_active = held is not None and STATE_BY_NUMBER[held.state].is_active
         # A preflight has checked the name already; see ``JoinPreflight.open``.
         had_preflight = self._context.traits.looks_first
+        # Only a join can be failed with NameTakenError. Between members that have joined, a
+        # conflict is settled by the claims; see ``_claims/conflicts.py``.
         must_check = self._joining and is_active and not had_preflight
         # At an address that this process has or had, it would ack the probe itself.
         if must_check and held is not None and not self._host.refutation.is_mine(held.address):

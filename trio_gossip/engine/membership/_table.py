@@ -320,6 +320,8 @@ class Membership:
         chosen: list[Entry] = []
         if count <= 0:
             return chosen
+        # When so much of the table is asked for, random draws would often repeat an entry, and
+        # could miss a wanted one. A shuffle misses none, but costs time for every entry.
         if size < 3 * count:
             for entry in rng.sample(order, size):
                 if wanted(entry):

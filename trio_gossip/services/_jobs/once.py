@@ -61,15 +61,17 @@ class OnceDuty(Duty):
 
         if not job.first_token:
             # The job has had no runner yet. The timeout ends this wait only if a tag or a majority
-            # is missing.
+            # is missing, which may last forever. Otherwise the job is about to get a runner or is
+            # done (see Board.obstacle), and a slow election is not a failure of the job.
             self._note_earlier_failures()
             if spec.timeout and now >= job.since + spec.timeout:
                 self.obstacle = self._board.obstacle(job)
             self.has_failed = self.obstacle is not None
             return self.has_failed
 
-        if spec.timeout and spec.attempts is None:
-            # Runs that fail quickly never time out, so the timeout also limits the retries.
+        if spec.timeout and not spec.attempts:
+            # Runs that fail quickly never time out, so without ``attempts`` the timeout also
+            # limits the retries.
             self._last_attempt_at = min(self._last_attempt_at, now + spec.timeout)
         failures = self._update_failures()
         # Tokens and serials come from one sequence. A call that gave up before this call's first

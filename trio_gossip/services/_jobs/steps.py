@@ -10,6 +10,7 @@ from trio_gossip.services._jobs.record import PeriodStage
 if TYPE_CHECKING:
     from trio_gossip.services._jobs.job import JobSpec
     from trio_gossip.services._jobs.record import JobRecord, Mark
+    from trio_gossip.services._jobs.schedule import Schedule
 
 ON_TIME_SECONDS: Final = 1.0
 """Seconds for which the current period counts as on time, however small ``catch_up`` is."""
@@ -76,6 +77,7 @@ def next_step(
     horizon = max(schedule.after(now), now + round(1e6 * SKEW_SECONDS))
     if position > horizon:  # another clock was ahead, or ours is behind; waiting could take years
         return ScheduleStep(Action.SET_BACK, now)
+    # This precedes the checks below, whose START would replace the mark of the unfinished period.
     if spec.again and mark.is_unfinished:
         action = Action.REPEAT if _may_repeat(mark, spec, now) else Action.SKIP
         return ScheduleStep(action, mark.period)
@@ -83,24 +85,51 @@ def next_step(
     if mark.schedule not in (0, schedule.id):
         # The schedule has changed. Nothing was owed before the old schedule was due.
         return ScheduleStep(Action.START, max(position, min(now, mark.due - 1)))
-    # The schedule was set back from a time that is plausible on this clock, and would now owe
-    # several periods. So the clock that set it back was the wrong one, and those periods have run.
-    if position < record.resume <= horizon and schedule.count(position, now, 2) > 1:
+    if _should_undo_set_back(record, schedule, now, horizon):
         return ScheduleStep(Action.START, record.resume)
+    return _step_for_due_periods(record, spec, now, offered_at) or _step_for_last_period(record)
 
+
+def _should_undo_set_back(record: JobRecord, schedule: Schedule, now: int, horizon: int) -> bool:
+    """Return whether the schedule seems to have been set back by a clock that was behind.
+
+    A runner that follows the schedule owes one period at a time. If it owes several, its clock has
+    jumped forward again, or the job had no runner. The two cannot be told apart, but either way the
+    schedule has passed the periods up to ``record.resume`` once, so they need not run again.
+    """
+    is_set_back = record.position < record.resume
+    is_resume_plausible = record.resume <= horizon  # or the next step would set it back again
+    return is_set_back and is_resume_plausible and schedule.count(record.position, now, 2) > 1
+
+
+def _step_for_due_periods(
+    record: JobRecord, spec: JobSpec, now: int, offered_at: int | None
+) -> ScheduleStep | None:
+    """Return the step that runs or skips the periods that are due, or None if none is."""
+    schedule = spec.schedule
+    mark = record.mark
+    assert schedule is not None, "the job is periodic"
     # A period that was announced but never started is still owed.
     begun_until = mark.period - 1 if mark.is_unstarted else mark.period
     settled_until = max(begun_until, record.counted)
-    if (latest := schedule.latest(settled_until, now)) is not None:
-        period = first_runnable(spec, settled_until, latest, now)
-        # Only catch_up makes up for a period that began while no member offered the job.
-        was_offered = offered_at is None or offered_at < latest
-        if period <= latest and (was_offered or spec.catch_up is not None):
-            return ScheduleStep(Action.RUN, period)
-        return ScheduleStep(Action.SKIP, latest)
+    latest = schedule.latest(settled_until, now)
+    if latest is None:
+        return None
 
-    # Nothing is due, but the last period may still have to be reported as missed. A release without
-    # records never says how its run has ended, so its period needs no report.
+    period = first_runnable(spec, settled_until, latest, now)
+    is_runnable = period <= latest
+    # Only catch_up makes up for a period that began while no member offered the job. As for a new
+    # job, which starts from its offer, the first period owed is the one strictly after the offer.
+    was_offered = offered_at is None or offered_at < latest
+    if is_runnable and (was_offered or spec.catch_up is not None):
+        return ScheduleStep(Action.RUN, period)
+    return ScheduleStep(Action.SKIP, latest)
+
+
+def _step_for_last_period(record: JobRecord) -> ScheduleStep | None:
+    """Return the step that reports the last period as missed, or None if it needs no report."""
+    mark = record.mark
+    # A release without records never says how its run has ended, so its period needs no report.
     is_counted = mark.stage is PeriodStage.FOREIGN or record.counted >= mark.period
     if mark.is_unfinished or not is_counted:
         return ScheduleStep(Action.SKIP, mark.period)

@@ -141,7 +141,9 @@ CALM_SECONDS: Final = 1.0
 """Minimum duration of agreement that counts as a milestone. Agreement flaps while members join."""
 
 _ACTS: Final = frozenset(("send", "deliver", "dial", "stream", "event", "end"))
-"""Kinds of record that prove a member is running, even if the trace lacks its ``start`` record."""
+"""Kinds of record that prove a member is running, even if the trace lacks its ``start`` record.
+``lose`` is not needed: a loss is shown only for a packet whose ``send`` came before it.
+"""
 
 
 class ProcessChange(NamedTuple):
@@ -224,7 +226,7 @@ class Story:
                     self._journeys.lose(time, node, target)
             elif kind in ("dial", "stream"):
                 self._stream(time, node, other)
-            elif isinstance(data, str):
+            elif isinstance(data, str):  # the remaining kinds carry text; bytes cannot be shown
                 self._other_record(time, kind, node, other, data)
         self._settle(self.end + CALM_SECONDS)
         return self
