@@ -155,7 +155,7 @@ class NativeCodec:
             raise DecodeError("oversized")
         count, start = _packet_count(data)
         # Our own cluster mark is recognized by its bytes, and needs no decoding. A mark that is the
-        # only message stays, because engine/_context.py reads the last item of the result.
+        # only message is decoded like any other, so that the result is never an empty list.
         if self._mark and count > 1 and data.endswith(self._mark):
             data = data[: -len(self._mark)]
             count -= 1
