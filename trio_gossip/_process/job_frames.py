@@ -65,9 +65,14 @@ def _makes_result(code: CodeType, line: int, *, may_be_last: bool) -> bool:
     if not returns:
         return False
     work = [step.positions.lineno for step in steps if step.opname.startswith(("CALL", "STORE"))]
-    if line == min(work, default=0):  # a second call would repeat nothing
+    first_line = min(work, default=0)
+    if line == first_line:  # a second call would repeat nothing
         return True
-    return may_be_last and any(line in lines for lines in returns)
+    failed_returns = [lines for lines in returns if line in lines]
+    if may_be_last:
+        return bool(failed_returns)
+    # A `return` that is the function's first work counts as one line, however it is wrapped.
+    return any(first_line in lines for lines in failed_returns)
 
 
 def is_program_ending(error: SystemExit) -> bool:

@@ -53,6 +53,27 @@ def test_only_an_async_def_needs_no_thread(monkeypatch):
     play(main)
 
 
+@pytest.mark.parametrize("returns_zero", [False, True])
+def test_a_function_that_returns_nothing_is_not_called_again_for_lack_of_a_loop(returns_zero):
+    mails = []
+
+    def report():
+        mails.append(1)
+        asyncio.get_running_loop()
+
+    def command():
+        report()
+        return 0
+
+    async def main(network):
+        async with network.clusters("a") as (a,):
+            with pytest.raises(JobFailedError, match="no running event loop"):
+                await a.run_once("job", command if returns_zero else report, attempts=1)
+
+    play(main)
+    assert mails == [1]
+
+
 def send(mails):
     mails.append(1)
     asyncio.get_running_loop()
@@ -102,6 +123,36 @@ async def test_a_function_that_uses_its_member_to_make_a_coroutine_runs_on_trio(
 
     await three[0].run_once("job", start, attempts=1)
     assert "so it is called again" in caplog.text
+
+
+async def test_a_result_of_several_lines_may_use_the_member_on_trio(gossip_network):
+    report = AsyncMock()
+
+    def start(member):
+        return report(
+            "daily",
+            member.shared.set("key", b"1"),
+        )
+
+    async with gossip_network.clusters("a") as (a,):
+        await a.run_once("job", start, a, attempts=1)
+    report.assert_awaited_once()
+
+
+async def test_a_function_that_uses_its_member_after_some_work_is_called_once(gossip_network):
+    mails = []
+
+    def start(member):
+        mails.append(1)
+        return nothing(
+            "daily",
+            member.shared.set("key", b"1"),
+        )
+
+    async with gossip_network.clusters("a") as (a,):
+        with pytest.raises(JobFailedError, match="from_thread"):
+            await a.run_once("job", start, a, attempts=1)
+    assert mails == [1]
 
 
 def generator():
