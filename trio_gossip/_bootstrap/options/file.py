@@ -104,6 +104,8 @@ def _values(option: Option, name: str, value: Any) -> list[Any]:
     """Parse an entry into the values that the option would be given, or raise ``ValueError``."""
     parts: list[Any] = [value]
     if option.is_repeatable and value.__class__ is dict:
+        # The file has already delimited each tag. Parsing it as NAME=VALUE would split a value
+        # that looks like several tags, and strip its quotes.
         if option.has_literal_table:
             return [{key: str(item) for key, item in value.items()}]
         parts = [f"{key}={item}" for key, item in value.items()]  # as on the command line

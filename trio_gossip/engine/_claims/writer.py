@@ -145,7 +145,11 @@ class TableWriter:
         was_active = before is not None and before.is_active
         is_active = member.is_active
         has_joined = is_active and not was_active
+        # This includes a failed member whose goodbye arrives late. Its `MemberLeft` starts
+        # `reap_time` again, which counts from the latest change of state.
         has_ended = not is_active and state is not was
+        # Only a move that this member has verified arrives with this reason. The others, such as
+        # one that a peer vouches for or a failed member's return elsewhere, are reported alike.
         if before is not None and before.address != member.address:
             reason = Reason.TAKEOVER
 
@@ -162,6 +166,7 @@ class TableWriter:
             context.timers.set(("reap", name), context.now + context.config.reap_time)
         if has_joined or has_ended:
             context.members_changed()
+        # A burst of joins would flood gossip, so a new member may be left to anti-entropy.
         if update is not None and (before is not None or self.newcomers.may_announce()):
             context.enqueue_broadcast(update)
         if before is not None and was_active and state is MemberState.ALIVE:

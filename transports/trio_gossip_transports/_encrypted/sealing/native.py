@@ -200,6 +200,7 @@ class NativeSealer:
         This runs for every packet, so it slices the header with literals: the type at 0, the key ID
         at 1:5, the token at 5:13 and the counter at 13:19.
         """
+        # Receiving uses up the counter too: each reply, such as a WELCOME or RESET, takes a number.
         if self._keyring.snapshot is not self._ring or self._counter >= COUNTER_MAX:
             self._renew()
         if len(data) < OVERHEAD or data[0] != DATA:
