@@ -13,6 +13,7 @@ from tests.testing.page.browser import Browser, find_browser
 from trio_gossip import Config, ContactLost, serve_cluster
 from trio_gossip._model.addresses import Address
 from trio_gossip._util.version import VERSION
+from trio_gossip._util.white_space import to_white_space
 from trio_gossip.web import serve_page
 from trio_gossip.web._app import STREAMS_MAX, Site
 from trio_gossip.web._auth import AccessGuard
@@ -194,6 +195,34 @@ async def test_the_event_stream_sends_member_events_and_state_changes(gossip_net
             site._streams = 1
             gone.set()
         assert site._streams == 0
+
+
+@pytest.mark.parametrize("query", ["", "readable=1"])
+async def test_events_keep_the_marks_of_unset_fields_unless_they_are_for_people(
+    gossip_network, query
+):
+    marked = b"{}" + to_white_space('[0,{"percent":1}]')
+    expected = "{}" if query else marked.decode()
+    async with gossip_network.clusters("a", "b") as (a, b), trio.open_nursery() as nursery:
+        site = Site(a, "")
+        sender, receiver = trio.open_memory_channel(100)
+        scope = {"type": "http", "method": "GET", "path": "/stream", "query_string": query.encode()}
+
+        async def next_record():
+            return json.loads((await receiver.receive())["body"].removeprefix(b"data: "))
+
+        nursery.start_soon(site.keep_events)
+        nursery.start_soon(site.app, scope, trio.sleep_forever, sender.send)
+        await receiver.receive()  # the headers
+        b.shared.set("flag", marked)
+        assert (await next_record())["value"] == expected
+        await b.send_reliable("a", marked)
+        assert (await next_record())["payload"] == expected
+        events = json.loads((await ask(site.app, f"/events?{query}"))[2])["events"]
+        assert events[-1]["payload"] == expected
+        items = json.loads((await ask(site.app, "/shared"))[2])["items"]
+        assert items[0]["value"] == marked.decode()
+        nursery.cancel_scope.cancel()
 
 
 @pytest.mark.parametrize(

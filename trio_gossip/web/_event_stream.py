@@ -13,6 +13,7 @@ import trio
 from trio_gossip._model.as_json import event_record, text_fields
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._runtime.subscription import as_observer
+from trio_gossip._util.white_space import text_without_marks
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterable
@@ -26,8 +27,22 @@ KEEPALIVE_SECONDS: Final = 15.0
 """Interval between keepalives on an idle ``/stream`` response."""
 
 
-async def send_event_stream(cluster: Cluster, receive: Receive, send: Send) -> None:
-    """Send the response, until the client disconnects or the cluster stops."""
+def readable_record(record: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return an event's record without the marks of unset fields in its value or payload."""
+    readable = dict(record)
+    for name in ("value", "payload"):
+        if text := record.get(name):
+            readable[name] = text_without_marks(text)
+    return readable
+
+
+async def send_event_stream(
+    cluster: Cluster, receive: Receive, send: Send, *, is_readable: bool
+) -> None:
+    """Send the response, until the client disconnects or the cluster stops.
+
+    With ``is_readable``, each record passes through :func:`readable_record`.
+    """
     headers = [
         (b"content-type", b"text/event-stream"),
         (b"cache-control", b"no-store"),
@@ -41,7 +56,7 @@ async def send_event_stream(cluster: Cluster, receive: Receive, send: Send) -> N
         with suppress(LocalProtocolError):  # the wire protocol may not support state
             nursery.start_soon(_forward_changes, "state", cluster.state.changes(), channel)
             nursery.start_soon(_forward_changes, "shared", cluster.shared.changes(), channel)
-        await _send_all(waiting, send)
+        await _send_all(waiting, send, is_readable=is_readable)
         nursery.cancel_scope.cancel()
 
 
@@ -71,14 +86,19 @@ async def _forward_changes(
         await channel.send({"event": "state_changed", "plane": plane, **item})
 
 
-async def _send_all(waiting: trio.MemoryReceiveChannel[Mapping[str, Any]], send: Send) -> None:
+async def _send_all(
+    waiting: trio.MemoryReceiveChannel[Mapping[str, Any]], send: Send, *, is_readable: bool
+) -> None:
     """Send each record as an event, and a comment whenever there is none for a while."""
     while True:
         data = b": still here\n\n"
         with trio.move_on_after(KEEPALIVE_SECONDS):
             try:
-                data = f"data: {json.dumps(await waiting.receive())}\n\n".encode()
+                record = await waiting.receive()
             except trio.EndOfChannel:
                 await send({"type": "http.response.body", "body": b""})
                 return
+            if is_readable:
+                record = readable_record(record)
+            data = f"data: {json.dumps(record)}\n\n".encode()
         await send({"type": "http.response.body", "body": data, "more_body": True})

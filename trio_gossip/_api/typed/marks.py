@@ -8,17 +8,12 @@ follow the value's JSON as white space, so other readers get the same value with
 from __future__ import annotations
 
 import json
-import zlib
 from enum import IntEnum
 from typing import Any, Final, TypeAlias
 
 import attrs
 
-_START: Final = b"\t \t\t  \t "
-"""The byte 0xB2 as white space, which tells marks from white space that means nothing."""
-
-_TO_SPACE: Final = bytes.maketrans(b"01", b" \t")
-_TO_BITS: Final = bytes.maketrans(b" \t", b"01")
+from trio_gossip._util.white_space import split_marks, to_white_space
 
 
 class Flag(IntEnum):
@@ -94,10 +89,7 @@ def attach(data: bytes, marks: Marks | None, *, omit: bool) -> bytes:
     """
     if marks is None:
         return data
-    text = _ENCODER.encode([int(omit), marks])
-    packed = zlib.compress(text.encode(), level=1, wbits=-9)
-    bits = f"{int.from_bytes(packed):0{8 * len(packed)}b}"
-    return data + (_START + bits.encode().translate(_TO_SPACE))
+    return data + to_white_space(_ENCODER.encode([int(omit), marks]))
 
 
 def detach(data: bytes) -> tuple[bytes, Marks | None, bool]:
@@ -105,14 +97,8 @@ def detach(data: bytes) -> tuple[bytes, Marks | None, bool]:
 
     Malformed marks may raise any exception.
     """
-    body = data.rstrip(b" \t")
-    if not data.startswith(_START, len(body)):
-        return data, None, False
-    bits = data[len(body) + len(_START) :].translate(_TO_BITS)
-    packed = int(bits, 2).to_bytes(len(bits) // 8)
-    inflated_max = 16 * len(data) + 65536  # keeps a small payload from inflating into a large one
-    omit, tree = json.loads(zlib.decompressobj(-15).decompress(packed, inflated_max))
-    return body, _parse_marks(tree), bool(omit)
+    body, tree, omit = split_marks(data)
+    return body, _parse_marks(tree), omit
 
 
 def _to_json(mark: UnsetWithParts | ByPosition | ByColumn) -> object:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import reprlib
 from collections import OrderedDict
 from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakKeyDictionary
@@ -14,6 +13,7 @@ from trio_gossip._runtime.host import Feature
 from trio_gossip._runtime.iterator import BufferedIterator
 from trio_gossip._util.exports import exported_from
 from trio_gossip._util.json_values import decode_value, load_json
+from trio_gossip._util.white_space import abbreviate_value
 from trio_gossip.services._state.records import Scope
 
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ class StateChange:
 
     owner: str
     key: str
-    value: bytes | None = attrs.field(repr=reprlib.repr)
+    value: bytes | None = attrs.field(repr=abbreviate_value)
 
     def json(self, *, default: Any = None) -> Any:
         """Decode the value as JSON, or return ``default`` if the key was removed.

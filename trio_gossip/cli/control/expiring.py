@@ -8,6 +8,7 @@ import click
 
 from trio_gossip._control.wire import ControlWireError, Tree
 from trio_gossip._model.as_json import text_fields
+from trio_gossip._util.white_space import text_without_marks
 from trio_gossip.cli.control.choice import cluster_options
 from trio_gossip.cli.control.client import ControlResponse, run, table, warn_of_wildcards
 
@@ -56,7 +57,8 @@ def _map_lines(result: Tree) -> Iterator[str]:
 
 
 def _item_lines(result: Tree) -> Iterator[str]:
-    return _table(result["items"], "key", "owner", "seconds_left", "value")
+    items = [item | {"value": text_without_marks(item["value"])} for item in result["items"]]
+    return _table(items, "key", "owner", "seconds_left", "value")
 
 
 def _table(records: list[Tree], *titles: str) -> Iterator[str]:

@@ -1,0 +1,60 @@
+"""The white space after a typed value's JSON, which holds the marks of its unset fields.
+
+``_api/typed/marks.py`` says what the marks mean. Their bytes are handled here, so that the command
+line can leave them out without importing trio. ``docs/wire_services.rst`` specifies the format.
+"""
+
+from __future__ import annotations
+
+import json
+import reprlib
+import zlib
+from typing import Any, Final
+
+_START: Final = b"\t \t\t  \t "
+"""The byte 0xB2 as white space, which tells marks from white space that means nothing."""
+
+_TO_SPACE: Final = bytes.maketrans(b"01", b" \t")
+_TO_BITS: Final = bytes.maketrans(b" \t", b"01")
+
+
+def to_white_space(text: str) -> bytes:
+    """Encode the JSON ``[omit, marks]`` as spaces and tabs."""
+    packed = zlib.compress(text.encode(), level=1, wbits=-9)
+    bits = f"{int.from_bytes(packed):0{8 * len(packed)}b}"
+    return _START + bits.encode().translate(_TO_SPACE)
+
+
+def split_marks(data: bytes) -> tuple[bytes, Any, bool]:
+    """Split a payload into its value's JSON, its marks as parsed JSON, and its flag ``omit``.
+
+    A payload without marks is returned whole, with None for them. Malformed marks may raise any
+    exception.
+    """
+    body = data.rstrip(b" \t")
+    if not data.startswith(_START, len(body)):
+        return data, None, False
+    bits = data[len(body) + len(_START) :].translate(_TO_BITS)
+    packed = int(bits, 2).to_bytes(len(bits) // 8)
+    inflated_max = 16 * len(data) + 65536  # keeps a small payload from inflating into a large one
+    omit, tree = json.loads(zlib.decompressobj(-15).decompress(packed, inflated_max))
+    return body, tree, bool(omit)
+
+
+def without_marks(data: bytes) -> bytes:
+    """Return a value as people should see it: without marks, but with any other white space."""
+    try:
+        body, _, _ = split_marks(data)
+    except Exception:  # the value's own white space merely begins as marks do
+        return data
+    return body
+
+
+def text_without_marks(text: str) -> str:
+    """Apply :func:`without_marks` to a value that has been decoded."""
+    return without_marks(text.encode()).decode()
+
+
+def abbreviate_value(data: bytes | None) -> str:
+    """Return a short ``repr`` of a value. It shows both ends, of which marks would fill one."""
+    return reprlib.repr(None if data is None else without_marks(data))
