@@ -11,6 +11,7 @@ from opentelemetry.context import Context
 from opentelemetry.trace import SpanKind, StatusCode
 
 from trio_gossip._model.errors import AnswerError, CallTimeoutError
+from trio_gossip._process.libraries import is_tracing_suppressed
 from trio_gossip._runtime.tracing import TRACING
 from trio_gossip._util.logs import get_logger
 from trio_gossip._util.text import installed_version
@@ -169,7 +170,9 @@ class _Tracer:
         return partial(context.attach, context.get_current())
 
     def start_client(self, name: str) -> _Span:
-        """Start the caller's span, as a child of the current span."""
+        """Start the caller's span, as a child of the current span, unless it is suppressed."""
+        if is_tracing_suppressed():
+            return self.no_span()
         return self._start(name, context.get_current(), SpanKind.CLIENT, {})
 
     def start_server(self, name: str, local: Member, caller: str, fields: dict[str, str]) -> _Span:

@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 import trio
-from opentelemetry import baggage, propagate
+from opentelemetry import baggage, context, propagate
 from opentelemetry.baggage.propagation import W3CBaggagePropagator
 from opentelemetry.sdk.trace import SpanProcessor
 from opentelemetry.trace import SpanKind, StatusCode
@@ -195,6 +195,24 @@ async def test_interleaved_requests_of_any_size_keep_their_own_contexts(members,
             nursery.start_soon(call, size)
     assert answers == {size: size for size in sizes}
     assert spans.paths() == ["client work > server work > inner"] * len(sizes)
+
+
+async def test_a_suppressed_call_does_not_get_the_context_of_a_refused_one(members, spans):
+    a = members[0]
+    with with_baggage("user", "ann"), pytest.raises(QuestionRefusedError):
+        await a.ask("b", "unknown")
+    token = context.attach(context.set_value(context._SUPPRESS_INSTRUMENTATION_KEY, True))
+    assert await a.ask("b", "work") == b"None"
+    context.detach(token)
+    assert spans.paths() == ["client unknown", "server work > inner"]
+
+
+async def test_calls_are_traced_without_the_private_key_for_suppression(
+    members, spans, monkeypatch
+):
+    monkeypatch.delattr(context, "_SUPPRESS_INSTRUMENTATION_KEY")
+    await members[0].ask("b", "work")
+    assert "client work > server work > inner" in spans.paths()
 
 
 async def test_a_call_does_not_get_the_context_of_a_refused_one(members, spans, monkeypatch):

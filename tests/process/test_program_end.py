@@ -47,6 +47,20 @@ def in_thread(function, *args, **options):
 
 START = "cluster = start_member(**arguments)\n"
 
+SENTRY = """
+import sentry_sdk
+from sentry_sdk.integrations.asyncio import AsyncioIntegration
+
+class Printer(sentry_sdk.transport.Transport):
+    def capture_envelope(self, envelope):
+        if event := envelope.get_event():
+            print(event["exception"]["values"][-1]["type"])
+
+def start_sentry(*more):
+    options = dict(auto_enabling_integrations=False, integrations=more)
+    sentry_sdk.init("http://key@127.0.0.1:9/1", transport=Printer, **options)
+"""
+
 PROGRAMS = {
     "an added job uses a pool": (
         START + 'cluster.add_every("job", 0.1, export, tag="is=b"); begun.wait()',
@@ -137,6 +151,33 @@ in_thread(list, cluster.events())
 """,
         "hello",
     ),
+    "sentry on threads": (
+        SENTRY
+        + """
+start_sentry()
+with start_member(**arguments) as cluster:
+    in_thread(cluster.run_every, "job", 0.01, begun.set, tag="is=b")
+    begun.wait()
+sentry_sdk.capture_exception(ClusterStoppedError())
+""",
+        "ClusterStoppedError",
+    ),
+    "sentry on asyncio": (
+        SENTRY
+        + """
+async def main():
+    start_sentry(AsyncioIntegration())
+    async with open_member(**arguments) as cluster:
+        task = asyncio.create_task(cluster.run_every("job", 0.01, begun.set, tag="is=b"))
+        await asyncio.to_thread(begun.wait)
+    try:
+        await task
+    except ClusterStoppedError:
+        print("caught")
+asyncio.run(main())
+""",
+        "caught",
+    ),
 }
 """The code and the output of each program."""
 
@@ -158,6 +199,8 @@ def run(code):
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_the_work_finishes_and_the_member_leaves_without_an_error(name):
     code, output = PROGRAMS[name]
+    if "sentry" in name:
+        pytest.importorskip("sentry_sdk")
     assert run(code) == (0, output)
 
 
@@ -201,7 +244,132 @@ in_thread(go_on)
 @pytest.mark.parametrize("name", TERMINATED)
 def test_sigterm_drains_and_then_runs_each_exit_handler_once(name):
     output = "handler drained exit" if "chained" in name else "drained exit"
-    assert run(START + BUSY + TERMINATED[name]) == (-signal.SIGTERM, output)
+    code = 0 if name == "a chained handler that exits" else -signal.SIGTERM
+    assert run(START + BUSY + TERMINATED[name]) == (code, output)
+
+
+CHAINED = """
+from trio_gossip._process import signals
+
+signals.OWN_HANDLER_SECONDS = 0.01
+
+def install(then):
+    global previous
+    def stop(*args):
+        previous(*args)
+        then()
+    previous = signal.signal(signal.SIGTERM, stop)
+
+def terminate():
+    signal.raise_signal(signal.SIGTERM)
+
+def leave():
+    sys.exit(7)
+
+def clean_up():  # until the member has twice refrained from an interrupt
+    looks = []
+    is_ending_program = previous._chained.is_ending_program
+    def look():
+        looks.append(None)
+        if len(looks) == 2:
+            signals.OWN_HANDLER_SECONDS = 300
+        return is_ending_program()
+    previous._chained.is_ending_program = look
+    while len(looks) < 2:
+        time.sleep(0.01)
+    print("cleaned up")
+"""
+
+EXITING = {
+    "in the handler": START + "install(lambda: (clean_up(), leave())); terminate()",
+    "in an exit handler": START + "atexit.register(clean_up); install(leave); terminate()",
+    "in the block": """
+with start_member(**arguments):
+    install(leave)
+    try:
+        terminate()
+    finally:
+        try:
+            raise OSError
+        except OSError:
+            clean_up()
+""",
+    "in a task": """
+async def main():
+    async with open_member(**arguments):
+        install(leave)
+        asyncio.get_running_loop().call_soon(terminate)
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await asyncio.to_thread(clean_up)
+asyncio.run(main())
+""",
+    "after the block, when the handler has only set a flag": """
+signals.OWN_HANDLER_SECONDS = 2
+with start_member(**arguments) as cluster:
+    install(begun.set)
+    terminate()
+    begun.wait()
+    wait_for_drain()
+signals.OWN_HANDLER_SECONDS = 0.01
+clean_up()
+leave()
+""",
+}
+"""Programs whose chained handler makes them exit with 7, by where they clean up."""
+
+
+@pytest.mark.parametrize("name", EXITING)
+def test_a_chained_handler_chooses_the_exit_code_however_long_the_cleanup_takes(name):
+    assert run(CHAINED + EXITING[name]) == (7, "cleaned up")
+
+
+CARRYING_ON = {
+    "the exit is caught": """
+install(leave)
+try:
+    terminate()
+except SystemExit:
+    pass
+Event().wait()
+""",
+    "the main thread had already ended": """
+install(begun.set)
+def go_on():
+    threading.main_thread().join()
+    while not begun.wait(0.05):  # Python misses a signal that arrives just before it blocks
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGTERM)
+    Event().wait()
+in_thread(go_on)
+""",
+}
+
+
+@pytest.mark.parametrize("name", CARRYING_ON)
+def test_a_program_that_carries_on_after_its_chained_handler_ends_by_the_signal(name):
+    assert run(CHAINED + START + CARRYING_ON[name]) == (-signal.SIGTERM, "")
+
+
+CHAINED_DURING_A_DRAIN = """
+def finish():
+    begun.set()
+    wait_for_drain()
+    while not previous.was_called:  # Python misses a signal that arrives just before it blocks
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGTERM)
+        time.sleep(0.05)
+
+with start_member(**arguments) as cluster:
+    install(then)
+    cluster.add_every("job", 0.1, finish, tag="is=b")
+    begun.wait()
+Event().wait()
+"""
+
+
+@pytest.mark.parametrize(("then", "code"), [("leave", 7), ("int", -signal.SIGTERM)])
+def test_a_chained_handler_during_a_drain_chooses_the_exit_code_only_if_it_exits(then, code):
+    assert run(CHAINED + f"then = {then}" + CHAINED_DURING_A_DRAIN) == (code, "")
 
 
 WITHOUT_INTERNALS = """

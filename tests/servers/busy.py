@@ -15,7 +15,7 @@ from contextlib import suppress
 
 import programs
 
-from trio_gossip import ClusterStoppedError, current_job, open_member, start_member
+from trio_gossip import current_job, open_member, start_member
 
 EVERY_SECOND = "* * * * * *"
 BUSY = {"role": "busy"}
@@ -66,7 +66,6 @@ def start_sentry():
     sentry_sdk.init(
         "http://key@127.0.0.1/1",
         transport=Printer,
-        ignore_errors=[ClusterStoppedError],  # as docs/job_rules.rst says
         integrations=[AsyncioIntegration(), LoggingIntegration(event_level=logging.ERROR)],
         auto_enabling_integrations=False,
     )

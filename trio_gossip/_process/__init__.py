@@ -12,6 +12,8 @@ manual, and does without a private name that is missing. The promises are in
       ``threading._SHUTTING_DOWN``: the process ends by the signal, without a traceback.
     * ``atexit._run_exitfuncs`` and multiprocessing's ``_exit_function``: exit handlers run first.
     * ``Process._target``: a pool's worker does not pass the interrupt to its parent.
+``chained_handler``
+    * The main thread's stack: a handler that calls the previous one chooses the exit code.
 ``program_end``
     * A finalizer of multiprocessing: a member leaves at exit, also in a child process.
     * ``threading._register_atexit``: calls and jobs finish while thread pools still work.
@@ -20,6 +22,7 @@ manual, and does without a private name that is missing. The promises are in
 ``libraries``
     * Celery's shutdown signal: a worker's member leaves at exit.
     * The name of anyio's backend: a cancelled block is shielded while it drains (``shutdown.rst``).
+    * OpenTelemetry's key for suppression: a suppressed call has no client span (``monitor.rst``).
 ``fork``
     * Fork hooks: a child does not hold its parent's ports or store, nor reuse its nonces.
     * Trio's thread cache: a worker that uWSGI has forked can start a member (``frameworks.rst``).
@@ -30,6 +33,7 @@ manual, and does without a private name that is missing. The promises are in
 ``quiet_end``
     * ``Thread._invoke_excepthook``: a thread that offers a job ends with its member, without a
       traceback (``job_rules.rst``).
+    * An error filter in Sentry's scope: the end of such a thread or task is not reported.
 ``recancel``
     * A weak reference to the cancellation, and ``_asyncio_future_blocking``: a function that
       swallows its cancellation is cancelled again (``job_rules.rst``).

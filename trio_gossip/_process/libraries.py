@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import threading
 from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING
 
@@ -20,6 +21,14 @@ def find_asyncio_loop() -> AbstractEventLoop | None:
     return loop
 
 
+def is_exiting() -> bool:
+    """Return whether the program's main code has ended, also in a child of multiprocessing."""
+    processes = sys.modules.get("multiprocessing.util")
+    if processes is not None and processes.is_exiting():
+        return True
+    return bool(getattr(threading, "_SHUTTING_DOWN", False))
+
+
 def shield_from_anyio() -> AbstractContextManager[object]:
     """Return a block of an asyncio task that no enclosing scope of anyio cancels."""
     # Without its backend anyio has no scopes, and making one would import that backend.
@@ -31,3 +40,10 @@ def call_at_celery_exit(callback: Callable[..., None]) -> None:
     """Register a function for the end of a Celery worker, which runs no exit handlers."""
     if (celery := sys.modules.get("celery.signals")) is not None:
         celery.worker_process_shutdown.connect(callback)
+
+
+def is_tracing_suppressed() -> bool:
+    """Return whether the caller is in a block of OpenTelemetry's ``suppress_instrumentation``."""
+    context = sys.modules["opentelemetry.context"]  # only a tracer asks, and it has imported this
+    key = getattr(context, "_SUPPRESS_INSTRUMENTATION_KEY", None)  # it has no public name
+    return key is not None and bool(context.get_value(key))

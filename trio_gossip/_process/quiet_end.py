@@ -1,4 +1,4 @@
-"""The end of a job's offer because its member has stopped, which Python should not print."""
+"""The end of a job's offer because its member has stopped, which nobody should report."""
 
 from __future__ import annotations
 
@@ -18,12 +18,19 @@ class _OfferEndedError(ClusterStoppedError):
     """
 
 
-class TaskEndedError(_OfferEndedError, asyncio.CancelledError):
+class _TaskEndedError(_OfferEndedError, asyncio.CancelledError):
     """The end of an offer in a task, which then counts as cancelled."""
+
+
+def end_of_task(error: ClusterStoppedError) -> ClusterStoppedError:
+    """Return the error that ends an offer in the current asyncio task."""
+    _hide_from_sentry()
+    return _TaskEndedError(str(error))
 
 
 def end_of_thread(error: ClusterStoppedError) -> ClusterStoppedError:
     """Return the error that ends an offer in the current thread, which will not print it."""
+    _hide_from_sentry()
     me: Any = threading.current_thread()
     report = getattr(me, "_invoke_excepthook", None)
 
@@ -33,3 +40,18 @@ def end_of_thread(error: ClusterStoppedError) -> ClusterStoppedError:
 
     me._invoke_excepthook = report_others  # unlike threading.excepthook, this is for one thread
     return _OfferEndedError(str(error))
+
+
+def _hide_from_sentry() -> None:
+    """Filter the end of an offer in Sentry's scope of this task or thread.
+
+    Sentry reports any :exc:`Exception` that ends a task or thread. The error has to be one, so that
+    ``except ClusterStoppedError`` catches it.
+    """
+    get_scope = getattr(sys.modules.get("sentry_sdk"), "get_isolation_scope", None)
+    if get_scope is not None:
+        get_scope().add_error_processor(_drop_event, _OfferEndedError)
+
+
+def _drop_event(_event: object, _exc_info: object) -> None:
+    """Return no event, which tells Sentry to send none."""

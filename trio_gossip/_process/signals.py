@@ -12,7 +12,8 @@ around the blocks could then not await anything during cleanup, and code outside
 Members that run in their own threads have no block that this module can cancel. Instead the program
 is interrupted, which ends their blocks, and the signal terminates the process after the last member
 has left. If the program has its own SIGINT handler, that handler is tried first, but it cannot make
-the process ignore SIGTERM.
+the process ignore SIGTERM. If the program's own SIGTERM handler has passed the signal on, the
+interrupt is held back while the program is ending by itself, so that it chooses its exit code.
 """
 
 from __future__ import annotations
@@ -31,8 +32,9 @@ import attrs
 import trio
 
 from trio_gossip._model.errors import ClusterStoppedError
+from trio_gossip._process.chained_handler import ChainedHandler
 from trio_gossip._process.fork import notice_fork, register_fork_hooks
-from trio_gossip._process.libraries import find_asyncio_loop
+from trio_gossip._process.libraries import find_asyncio_loop, is_exiting
 from trio_gossip._util.real_clock import monotonic
 
 if TYPE_CHECKING:
@@ -42,7 +44,7 @@ if TYPE_CHECKING:
     from types import FrameType, TracebackType
 
 OWN_HANDLER_SECONDS: Final = 3.0
-"""Time in seconds that a program's own SIGINT handler has to stop the members after SIGTERM, or
+"""Time in seconds that a program's own handler of SIGINT or SIGTERM has to stop the members, or
 that a program has for its cleanup if it was already stopping them. A KeyboardInterrupt follows.
 """
 
@@ -215,6 +217,8 @@ class _Handler:
         """Whether the next SIGTERM is the handler's own."""
         self._has_sent_sigint = False
         """Whether the program's own SIGINT handler has had its chance."""
+        self._chained: ChainedHandler | None = None
+        """The program's own SIGTERM handler, if that has passed the signal on."""
         self._called_at = math.inf
         self.all_ended = trio.Event()
         self._previous_excepthook = sys.excepthook
@@ -248,7 +252,10 @@ class _Handler:
     def __call__(self, _number: int, frame: FrameType | None) -> None:
         if self._is_resuming:
             self._is_resuming = False
-            self._interrupt(frame)
+            if self._chained is not None and self._chained.is_ending_program():
+                self._resume_after([], OWN_HANDLER_SECONDS)  # it may yet carry on instead
+            else:
+                self._interrupt(frame)
             return
         if 0 <= monotonic() - self._called_at < REPEAT_SECONDS:
             return
@@ -260,13 +267,15 @@ class _Handler:
             # The program's handler has passed the signal on. The second stage starts with another
             # SIGTERM, which has to arrive here and must not run that handler again.
             self.install(find_asyncio_loop())
+            self._chained = ChainedHandler(frame, self.threads)
         self._hook_into_exits()
 
         # Let the work finish before the program is interrupted.
         if self.blocks:
             self.token.run_sync_soon(trio.lowlevel.spawn_system_task, self._cancel_after_work)
         elif drains := self._finish_work_in_threads():
-            self._resume_after(drains)
+            # The program's handler may only have set a flag, which the program has yet to notice.
+            self._resume_after(drains, 0.0 if self._chained is None else OWN_HANDLER_SECONDS)
         else:
             self._interrupt(frame)
 
@@ -313,7 +322,7 @@ class _Handler:
 
     def _interrupt(self, frame: FrameType | None) -> None:
         """Interrupt the main thread as Ctrl-C does, or terminate if the program has finished."""
-        if _is_exiting() or _is_pool_worker():  # an interrupt would not end the process
+        if is_exiting() or _is_pool_worker():  # an interrupt would not end the process
             # Python starts the exit handlers only when all threads but daemons have ended,
             # including the main thread. Until then they are certain not to have run.
             if any(not thread.daemon and thread.is_alive() for thread in threading.enumerate()):
@@ -325,7 +334,8 @@ class _Handler:
         can_resume = hasattr(signal, "pthread_kill")  # not on Windows
         if can_resume and members and all(member.is_ending for member in members):
             # The program is stopping by itself. Cut short neither the drains nor what follows them.
-            atexit.register(self._end_at_exit, os.getpid())
+            if self._chained is None:  # otherwise the program chooses the exit code
+                atexit.register(self._end_at_exit, os.getpid())
             self._resume_after([member.ended for member in members], OWN_HANDLER_SECONDS)
         elif not callable(sigint_handler) or self._has_sent_sigint:
             # SIGINT is ignored, as in a background job, or its handler has not ended the program.
@@ -393,14 +403,6 @@ class _Handler:
             with suppress(AttributeError, OSError, ValueError):  # the stream is None or closed
                 stream.flush()
         _end()
-
-
-def _is_exiting() -> bool:
-    """Return whether the program's main code has ended, also in a child of multiprocessing."""
-    processes = sys.modules.get("multiprocessing.util")
-    if processes is not None and processes.is_exiting():
-        return True
-    return bool(getattr(threading, "_SHUTTING_DOWN", False))
 
 
 def _is_known_to_interrupt(sigint_handler: object) -> bool:

@@ -57,6 +57,19 @@ def test_calls_on_asyncio(spans):
     assert not spans.errors()
 
 
+def test_suppressed_calls_have_no_client_span(spans):
+    utils = pytest.importorskip("opentelemetry.instrumentation.utils")
+    with start_member("a", HERE, tags=TAGS) as a:
+        a.answers_json("work")(partial(work, spans))
+        with spans.span("outer"), with_baggage("user", "ann"):
+            with utils.suppress_instrumentation():
+                assert [ask("work") for ask in calls_of(a)] == [None] * 4
+                with a.ask_all_json(TAGS, "work") as replies:
+                    assert list(replies) == [("a", None)]
+            assert a.ask_json("a", "work") == "ann"
+    assert sorted(spans.paths()) == [CALL] + ["server work > inner"] * 5
+
+
 def test_calls_on_threads(spans):
     with start_member("a", HERE, tags=TAGS) as a:
         with with_baggage("user", "stale"):
