@@ -110,6 +110,8 @@ async def perform_handshake(
         _check_peer(names, wanted, require_name=require_name, differs=differs)
     except BaseException as error:
         # A cancelled dial is usually a probe that timed out. Reset it, to avoid TIME_WAIT.
+        # That state ties up a local port for each dial. An accepted stream shares the listener's
+        # port, so it can close normally.
         if isinstance(error, trio.Cancelled) and not accepted:
             await abort_stream(inner)
         else:

@@ -107,7 +107,8 @@ class Merge:
             and (entry.member.life != 0 or not record.life)
             and (entry.member.features != 0 or not record.features)
             and STATE_BY_NUMBER[record.state] is MemberState.ALIVE
-            # A record about this member is always left to the rules of refutation.
+            # Only a precaution: ``Refutation.on_own_alive`` ignores an identical claim too, but it
+            # alone decides which claims about this member need a refutation.
             and entry is not context.me
         )
 

@@ -168,10 +168,14 @@ class RevivalCheck:
             return True
         if origin.address == claim.address:
             return False  # First-hand, in a packet from the address that it claims.
+        # A name without a tombstone has no failure on record, so it gets the benefit of the doubt.
+        # If it is unreachable it fails, and the check then keeps it from returning again and again.
         if stone is not None and self.is_from_elsewhere(claim, origin):
             return True
         if origin.peer == claim.name:
             return False  # First-hand, on a stream.
+        # A table lists a dead member for as long as its owner has missed the failure. Gossip is
+        # sent only a few times, so it is recent unless its sender was away, which is checked next.
         if stone is not None and origin.reason is Reason.SYNCED:
             return True
         sender = origin.peer

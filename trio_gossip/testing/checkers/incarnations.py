@@ -165,7 +165,8 @@ class ClaimOrder(Checker):
         if before is None or after is None or before.incarnation != after.incarnation:
             return  # The order holds only within one incarnation of one entry.
         if before.state is MemberState.ALIVE:
-            # A suspicion that begins now is private, whatever was gossiped about an earlier one.
+            # A suspicion begins only from alive, and accusations sent before it do not make it
+            # public. In any other state they must be kept, or every withdrawal would pass below.
             self._gossiped.pop((process, name), None)
         is_private_suspicion_withdrawn = (
             (before.state, after.state) == (MemberState.SUSPECT, MemberState.ALIVE)
