@@ -197,6 +197,21 @@ def test_a_wrong_handler_is_refused_when_it_is_registered(run):
     run(scene)
 
 
+def test_a_handler_needs_no_name(run):
+    class Decorated:
+        def __get__(self, instance, owner):  # as a decorator for methods has
+            return self
+
+        def __call__(self, request):
+            return play(request) if IS_BLOCKING else play_async(request)
+
+    async def scene(a, b):
+        a.answers(MOVE)(Decorated())
+        assert (await get(b.ask("a", MOVE, GOOD))).words == [GOOD.word]
+
+    run(scene)
+
+
 def test_the_json_methods_refuse_a_declaration(run):
     async def ask_all_json(a):
         async with a.ask_all_json(TAG, MOVE, GOOD):

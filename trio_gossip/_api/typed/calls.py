@@ -95,7 +95,9 @@ def _check_handler(call: BaseCall[Any, Any], function: Any, *, is_async: bool) -
     # A lambda, a callable object or the wrapper of an async function may return an awaitable.
     is_coroutine = inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(inner)
     is_plain = inspect.isroutine(inner) and not is_coroutine
-    if is_async and is_plain and inner.__name__ != "<lambda>":
+    # A callable object that has __get__ counts as a routine, but need not have a name.
+    is_named = getattr(inner, "__name__", "<lambda>") != "<lambda>"
+    if is_async and is_plain and is_named:
         raise TypeError(f"{what} must be an async function")
     check_arguments(what, function)
 

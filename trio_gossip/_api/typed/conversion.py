@@ -17,12 +17,15 @@ from trio_gossip._api.typed.deferred import complete
 from trio_gossip._api.typed.hints import is_model, is_record, union_classes
 from trio_gossip._api.typed.marks import attach, detach
 from trio_gossip._api.typed.round_trip import HIDDEN_SECRET, find_change, is_equal
+from trio_gossip._api.typed.second_reading import Reshaping, copy_unset, find_reshaping
 from trio_gossip._api.typed.shapes import is_unchanged, needs_conversion, schema_types
 from trio_gossip._api.typed.unset import apply_marks, find_marks, without_omitted, without_unset
 from trio_gossip._util.text import in_one_line
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+
+    from trio_gossip._api.typed.marks import Marks
 
 PROBLEMS_NAMED: Final = 5
 """Maximum number of fields that an error names for one payload. The others are only counted."""
@@ -41,6 +44,7 @@ class Codec:
         what: The subject of error messages, such as ``"the request of the call 'move'"``.
 
     Attributes:
+        library: The calls to pydantic or msgspec for the type.
         dump_unchecked: Encodes a value without reading it back. It may raise anything.
 
     Raises:
@@ -61,6 +65,7 @@ class Codec:
         except (TypeError, NameError, NotImplementedError) as error:
             # msgspec raises the last for attrs features that it lacks, such as ``takes_self``.
             raise TypeError(f"{what} cannot have the type {kind!r}: {error}") from None
+        self.library: _Pydantic | _Msgspec = library
         self.dump_unchecked: Callable[[object], bytes] = library.dump
         self._load_json: Callable[[bytes], Any] = library.load
         self._choices = union_classes(kind)
@@ -97,7 +102,7 @@ class Codec:
             if types & _DEFERRED:
                 value = complete(value, validate=False)
             data = self.dump_unchecked(value)
-            if has_defaults and "model" in types:  # otherwise no field can be unset
+            if self.library.may_have_unset:
                 marks = find_marks(value, omit=False)
         except Exception as error:
             raise self._misfit(error) from None
@@ -123,7 +128,7 @@ class Codec:
         if change:
             raise TypeError(f"{self.what} cannot be sent: {change}")
         if not self._pydantic:  # msgspec writes a subclass's further fields, which may be private
-            return self.dump_unchecked(read)
+            data = self.dump_unchecked(read)
         return attach(data, marks, omit=False)
 
     def _misfit(self, error: Exception) -> TypeError:
@@ -165,17 +170,21 @@ class Codec:
         if omits_defaults:
             body = without_omitted(body, marks)
         value = self._load_json(body)
-
-        if self._pydantic and "movable" in self._pydantic.types:
-            # Marks go by position, and a validator may have moved or dropped items. If the value
-            # has changed, reading it again without its unset fields shows where those are now.
-            with suppress(Exception):  # this version may require a field that was not set
-                if not body.startswith(self.dump_unchecked(value)):
-                    sparse = self._load_json(without_unset(body, marks))
-                    marks = find_marks(sparse, omit=False)
-        if marks is not None:
-            apply_marks(value, marks)
+        apply_marks(value, marks)
+        self._correct_unset(value, body, marks)
         return value
+
+    def _correct_unset(self, value: object, body: bytes, marks: Marks) -> None:
+        """Find the unset fields that validation has moved or renamed; see ``second_reading.py``."""
+        reshaping = self.library.reshaping
+        if not (reshaping.has_sets or reshaping.may_move or reshaping.may_rename):
+            return
+        # A validator may refuse the sparse value. Then the marks are all that there is to go by.
+        with suppress(Exception):
+            is_as_sent = not reshaping.has_sets and body.startswith(self.dump_unchecked(value))
+            if not is_as_sent:
+                sparse = self._load_json(without_unset(body, marks, keep=reshaping.needed))
+                copy_unset(sparse, value, reshaping)
 
     def _find_drift(self, read: object, data: bytes) -> str:
         """Describe how reading would change a value that has been read and normalized once."""
@@ -232,7 +241,22 @@ class _Pydantic:
     @cached_property
     def types(self) -> set[str]:
         """The types in the schema, which may be incomplete until its first use."""
-        return set(schema_types(dict(self._adapter.core_schema)))
+        return set(schema_types(self.schemas))
+
+    @property
+    def schemas(self) -> list[Any]:
+        """The type's schema, as the only item."""
+        return [dict(self._adapter.core_schema)]
+
+    @cached_property
+    def may_have_unset(self) -> bool:
+        """Whether a value may have unset fields."""
+        return {"model", "default"} <= self.types
+
+    @cached_property
+    def reshaping(self) -> Reshaping:
+        """What validation may do to the parts of a value."""
+        return find_reshaping(self.schemas)
 
     def convert(self, value: object) -> object:
         """Validate a result, as FastAPI does."""
@@ -277,14 +301,17 @@ class _Msgspec:
 
     def __init__(self, kind: Any) -> None:
         import msgspec
+        import msgspec.inspect
 
-        models = _find_models(kind)
+        self._description = msgspec.inspect.type_info(kind)
+        models = _find_models(self._description)
+        self._models = models
 
         def dump_model(value: object) -> object:
             codec = next((models[base] for base in type(value).__mro__ if base in models), None)
             if codec is None:
                 raise TypeError(f"{type(value).__name__} is not part of the type")
-            without_marks = codec.dump(value).rstrip()  # they count only at the end of a payload
+            without_marks = codec.dump(value).rstrip()  # they follow the payload as a whole
             return msgspec.Raw(without_marks)
 
         def load_model(model: type, value: object) -> object:
@@ -293,36 +320,68 @@ class _Msgspec:
         self.dump = msgspec.json.Encoder(enc_hook=dump_model).encode
         self.load = msgspec.json.Decoder(kind, dec_hook=load_model).decode
 
+    @property
+    def schemas(self) -> list[Any]:
+        """The pydantic schemas of the models in the type."""
+        return [schema for codec in self._models.values() for schema in codec.library.schemas]
 
-def _find_models(kind: Any) -> dict[object, Codec]:
+    @cached_property
+    def may_have_unset(self) -> bool:
+        """Whether a value may have unset fields."""
+        return any(codec.library.may_have_unset for codec in self._models.values())
+
+    @cached_property
+    def reshaping(self) -> Reshaping:
+        """What validation may do to the parts of a value."""
+        import msgspec.inspect
+
+        reshaping = find_reshaping(self.schemas)
+        sets = (msgspec.inspect.SetType, msgspec.inspect.FrozenSetType)
+        for part in _msgspec_parts(self._description):
+            if isinstance(part, sets) and _find_models(part.item_type):
+                reshaping.has_sets = True
+        return reshaping
+
+
+def _msgspec_parts(description: Any) -> list[Any]:
+    """Return all the nodes in msgspec's description of a type."""
+    import msgspec
+
+    found: dict[int, Any] = {}
+    # The description is a graph of structs and tuples, with cycles if the type is recursive.
+    pending: list[Any] = [description]
+    while pending:
+        part = pending.pop()
+        if type(part) is tuple:
+            pending += part
+        elif isinstance(part, msgspec.Struct) and id(part) not in found:
+            found[id(part)] = part
+            pending += msgspec.structs.astuple(part)
+    return list(found.values())
+
+
+def _find_models(description: Any) -> dict[object, Codec]:
     """Return a codec for each pydantic model in a type, which msgspec cannot convert itself.
+
+    Args:
+        description: msgspec's description of the type.
 
     Raises:
         TypeError: The type contains a class that cannot be sent. msgspec itself would reject that
             class only when a value arrives.
     """
-    import msgspec
     import msgspec.inspect
 
     models: dict[object, Codec] = {}
-    # msgspec describes a type as a graph of structs and tuples, with cycles if it is recursive.
-    pending: list[Any] = [msgspec.inspect.type_info(kind)]
-    seen: set[int] = set()
-    while pending:
-        part = pending.pop()
+    for part in _msgspec_parts(description):
         if isinstance(part, msgspec.inspect.CustomType):
             if not is_model(part.cls):
                 raise TypeError(f"{part.cls.__name__} is no model, dataclass or attrs class")
             # A value of a generic model may have been made without the parameters.
             for model in {part.cls, _without_parameters(part.cls)}:
                 models[model] = Codec(model, model.__name__)
-        elif type(part) is tuple:
-            pending += part
-        elif isinstance(part, msgspec.Struct) and id(part) not in seen:
-            seen.add(id(part))
-            if isinstance(part, msgspec.inspect.DataclassType):
-                _check_public(part.cls)
-            pending += msgspec.structs.astuple(part)
+        elif isinstance(part, msgspec.inspect.DataclassType):
+            _check_public(part.cls)
     return models
 
 

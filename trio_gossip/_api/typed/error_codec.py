@@ -3,6 +3,9 @@
 An error is an object with its ``args`` and its ``fields``. An optional list ``untyped`` names the
 fields that have a declared type, but whose values were not of it. A plain class is never called to
 rebuild an error, because the parameters of its ``__init__`` need not match its ``args``.
+
+White space does not survive inside an error, so the marks of unset fields are plain JSON, under the
+optional key ``unset``. It has the marks of a record, or those of each attribute by its name.
 """
 
 from __future__ import annotations
@@ -17,6 +20,7 @@ from trio_gossip._api.typed.hints import is_record
 from trio_gossip._api.typed.round_trip import is_equal
 from trio_gossip._util.json_values import dump_json, load_json
 from trio_gossip._util.signatures import annotations_of, signature_of
+from trio_gossip._util.white_space import split_marks, to_white_space
 
 _OS_FIELDS: Final = ("errno", "strerror", "filename", "filename2")
 """The attributes of an OSError, which like slots are not in its ``__dict__``."""
@@ -27,6 +31,18 @@ def _annotations(annotated: Any) -> dict[str, Any]:
     with suppress(TypeError):
         return annotations_of(annotated)
     return {}
+
+
+def _split(payload: bytes) -> tuple[object, object]:
+    """Return a payload's value, and the array ``[omit, marks]`` or None."""
+    body, tree, omit = split_marks(payload)
+    return load_json(body), [int(omit), tree] if tree else None
+
+
+def _join(value: object, marks: object) -> bytes:
+    """Return the payload that :func:`_split` has taken apart."""
+    body = dump_json(value)
+    return body if marks is None else body + to_white_space(dump_json(marks).decode())
 
 
 class ErrorCodec:
@@ -86,30 +102,37 @@ class ErrorCodec:
         """
         parts: dict[str, Any] = {"args": [self._dump_untyped(argument) for argument in error.args]}
         if self._record is not None:
-            parts["fields"] = load_json(self._record.dump(error))
+            parts["fields"], unset = _split(self._record.dump(error))
         else:
-            parts["fields"], untyped = self._dump_attributes(error)
+            parts["fields"], untyped, unset = self._dump_attributes(error)
             if untyped:
                 parts["untyped"] = untyped
+        if unset:
+            parts["unset"] = unset
         data = dump_json(parts)
         return data if self._can_rebuild(error, data) else b"{}"
 
-    def _dump_attributes(self, error: Exception) -> tuple[dict[str, object], list[str]]:
-        """Return the ``fields`` and the list ``untyped`` for an error of a plain class."""
+    def _dump_attributes(
+        self, error: Exception
+    ) -> tuple[dict[str, object], list[str], dict[str, object]]:
+        """Return ``fields``, ``untyped`` and ``unset`` for an error of a plain class."""
         slots = {name: getattr(error, name) for name in self._slots if hasattr(error, name)}
         os_fields = {name: getattr(error, name) for name in self._os_fields}
         fields: dict[str, object] = {}
         untyped: list[str] = []
+        unset: dict[str, object] = {}
         for name, value in (vars(error) | slots | os_fields).items():
             if not self._is_data(name):
                 continue
             if (data := self._dump_typed(name, value)) is not None:
-                fields[name] = load_json(data)
+                fields[name], marks = _split(data)
+                if marks is not None:
+                    unset[name] = marks
                 continue
             fields[name] = self._dump_untyped(value)
             if self._find_codec(name) is not None:  # the receiver would apply that type
                 untyped.append(name)
-        return fields, untyped
+        return fields, untyped, unset
 
     def _can_rebuild(self, error: Exception, data: bytes) -> bool:
         """Return whether the receiver can make a working error from ``data``."""
@@ -163,7 +186,7 @@ class ErrorCodec:
                 raise ValueError(f"{self._what} cannot be rebuilt")
         error: Exception
         if self._record is not None:
-            error = self._record.load(dump_json(parts["fields"]))
+            error = self._record.load(_join(parts["fields"], parts.get("unset")))
         else:
             error = self._load_plain(parts)
         BaseException.__init__(error, *parts["args"])
@@ -178,11 +201,13 @@ class ErrorCodec:
         error = self.kind.__new__(self.kind)
         listed = parts.get("untyped")
         untyped: Any = listed if isinstance(listed, list) else []  # pyright: ignore[reportUnknownVariableType]
+        marked = parts.get("unset")
+        unset: Any = marked if isinstance(marked, dict) else {}  # pyright: ignore[reportUnknownVariableType]
         values = dict(self._defaults)
         for name, field in parts["fields"].items():
             if self._is_data(name):
                 codec = None if name in untyped else self._find_codec(name)
-                values[name] = (codec or self._any).load(dump_json(field))
+                values[name] = (codec or self._any).load(_join(field, unset.get(name)))
 
         for name, value in values.items():
             if name in self._slots:

@@ -29,13 +29,13 @@ class Flag(IntEnum):
 
 @attrs.define
 class UnsetWithParts:
-    """The mark of a field that was not set, and in whose value defaults may be omitted."""
+    """The mark of a field that was not set, and in whose value there may be further marks."""
 
     inner: Marks | None
 
 
 class ByName(dict[str, "Mark"]):
-    """The marks of a record's fields, or of the values of a dict whose keys are text.
+    """The marks of a record's fields, of the values of a dict with text keys, or of columns.
 
     A value may have one for each of many models. So this is a dict, which JSON writes as it is.
     """
@@ -52,7 +52,7 @@ class ByPosition:
 
 @attrs.define
 class Column:
-    """The marks of one field in a list of models.
+    """The marks of one field in a list of models of one class, which are faster to find this way.
 
     Attributes:
         digits: For each model, "1" if the field is unset and "0" if not. Empty if all have set it.
@@ -64,19 +64,17 @@ class Column:
 
 
 @attrs.define
-class ByColumn:
-    """The marks of a list of models of one class, which are faster to find field by field."""
-
-    columns: dict[str, Column]
+class Malformed:
+    """A part of received marks that follows no rule. It is an error only where it is applied."""
 
 
-Marks: TypeAlias = ByName | ByPosition | ByColumn
+Marks: TypeAlias = ByName | ByPosition | Malformed
 """The marks of the parts of a value."""
 
-Mark: TypeAlias = Flag | UnsetWithParts | Marks
-"""The mark of one field of a record."""
+Mark: TypeAlias = Flag | UnsetWithParts | Column | Marks
+"""The mark of one field."""
 
-_FLAGS: Final = {flag.value: flag for flag in Flag}
+_UNSET: Final = Flag.UNSET  # looking a member up in its enum is slow
 
 
 def attach(data: bytes, marks: Marks | None, *, omit: bool) -> bytes:
@@ -95,19 +93,18 @@ def attach(data: bytes, marks: Marks | None, *, omit: bool) -> bytes:
 def detach(data: bytes) -> tuple[bytes, Marks | None, bool]:
     """Return the three arguments from which :func:`attach` has made a payload.
 
-    Malformed marks may raise any exception.
+    Marks that cannot be decoded at all may raise any exception.
     """
     body, tree, omit = split_marks(data)
     return body, _parse_marks(tree), omit
 
 
-def _to_json(mark: UnsetWithParts | ByPosition | ByColumn) -> object:
+def _to_json(mark: UnsetWithParts | ByPosition | Column) -> object:
     """Convert one mark that JSON cannot write as it is. The encoder goes on with its parts."""
     if isinstance(mark, ByPosition):
         return [item or Flag.NOTHING for item in mark.items]
-    if isinstance(mark, ByColumn):
-        columns = mark.columns.items()
-        return {name: [column.digits, column.inner or Flag.NOTHING] for name, column in columns}
+    if isinstance(mark, Column):
+        return [mark.digits, mark.inner or Flag.NOTHING]
     return [Flag.UNSET, mark.inner or Flag.NOTHING]
 
 
@@ -120,23 +117,33 @@ def _parse_marks(tree: Any) -> Marks | None:
         return None
     if tree.__class__ is list:
         return ByPosition([_parse_marks(item) for item in tree])
+    if tree.__class__ is not dict:
+        return Malformed()
 
     marks = ByName()
     for name, part in tree.items():
-        if part.__class__ is int:
-            marks[name] = _FLAGS[part]
-        # The first item of a list tells what it is: marks by position begin with neither text
-        # nor a flag.
-        elif part.__class__ is list and isinstance(part[0], str):
-            return _parse_columns(tree)  # an object with one column has nothing but columns
-        elif part.__class__ is list and part[0] == Flag.UNSET:
-            marks[name] = UnsetWithParts(_parse_marks(part[1]))
-        else:
+        if part == 1:  # most fields, and stored bytes that were edited to true or 1.0
+            marks[name] = _UNSET
+        elif part.__class__ is dict:
             marks[name] = _parse_marks(part) or Flag.NOTHING
+        else:
+            marks[name] = _parse_mark(part)
     return marks
 
 
-def _parse_columns(tree: dict[str, Any]) -> ByColumn:
-    return ByColumn(
-        {name: Column(digits, _parse_marks(inner)) for name, (digits, inner) in tree.items()}
-    )
+def _parse_mark(part: Any) -> Mark:
+    """Read the mark of one field from parsed JSON that is neither 1 nor an object."""
+    # The first item of a list tells what it is: marks by position begin with neither text nor 1.
+    match part:
+        case Flag.OMITTED:
+            return Flag.OMITTED
+        case [str(digits), inner]:  # pyright: ignore[reportUnknownVariableType]
+            return Column(digits, _parse_marks(inner))
+        case [Flag.UNSET, Flag.OMITTED, *_]:
+            return Flag.UNSET
+        case [Flag.UNSET, inner, *_]:  # pyright: ignore[reportUnknownVariableType]
+            return UnsetWithParts(_parse_marks(inner))
+        case [] | [Flag.UNSET] | [str(), *_]:
+            return Malformed()
+        case _:
+            return _parse_marks(part) or Flag.NOTHING

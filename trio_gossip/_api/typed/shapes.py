@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from operator import attrgetter, eq
 from typing import Any, Final
 
+import attrs
+
 from trio_gossip._api.typed.round_trip import is_equal
 
-_VALIDATORS: Final = ("function-before", "function-after", "function-wrap")
-_CONTAINERS: Final = ("list", "tuple", "dict")
-_MAY_BE_RECORDS: Final = ("model", "dataclass", "definition-ref", "any")
+_VALIDATORS: Final = {"function-before", "function-after", "function-wrap"}
+_MAY_BE_RECORDS: Final = ("model", "dataclass", "definition-ref", "any", "function-plain")
 """The schema types that can stand for a record, which is a model or a dataclass."""
 
 _MODEL_CONTENT: Final = attrgetter("__class__", "__dict__", "__pydantic_extra__")
@@ -38,41 +39,105 @@ def sent_fields_of(kind: Any) -> dict[str, Any]:
     return {name: field for name, field in fields.items() if not getattr(field, "exclude", False)}
 
 
+@lru_cache(maxsize=1024)
+def attributes_of(kind: Any) -> dict[str, str]:
+    """Return the attribute for each JSON key of a dataclass, attrs class or msgspec Struct."""
+    if hasattr(kind, "__struct_encode_fields__"):
+        return dict(zip(kind.__struct_encode_fields__, kind.__struct_fields__, strict=True))
+    if attrs.has(kind):  # msgspec writes no private field
+        return {name: name for name in attrs.fields_dict(kind) if not name.startswith("_")}
+    return {name: name for name in sent_fields_of(kind)}
+
+
+def parts_of(value: Any) -> Any:
+    """Return the fields of a record by name, or a mapping itself. Other values have none."""
+    kind = value.__class__
+    if is_base_model(kind):
+        extra = getattr(value, "__pydantic_extra__", None)
+        return value.__dict__ | extra if extra else value.__dict__
+    if attributes := attributes_of(kind):
+        # A field in __dict__ is taken from there, since reading a deprecated one warns.
+        stored: dict[str, Any] = getattr(value, "__dict__", {})
+        return {
+            key: stored[name] if name in stored else getattr(value, name, None)
+            for key, name in attributes.items()
+        }
+    return value if issubclass(kind, Mapping) else {}
+
+
+@lru_cache(maxsize=1024)
+def is_base_model(kind: Any) -> bool:
+    """Return whether a class is a pydantic model, the only record that knows its unset fields."""
+    return hasattr(kind, "__pydantic_fields_set__")
+
+
+def items_of(value: Any) -> Any:
+    """Return the values of a mapping, or the items of a sequence. Other values have none."""
+    kind = value.__class__
+    if issubclass(kind, Mapping):
+        return value.values()
+    if issubclass(kind, Sequence) and not issubclass(kind, (str, bytes, bytearray)):
+        return value
+    return ()
+
+
 def is_table(kind: object) -> bool:
     """Return whether a class is a SQLModel table."""
     return bool(getattr(kind, "model_config", {}).get("table"))
 
 
+def schema_nodes(schema: object) -> list[tuple[dict[str, Any], frozenset[str]]]:
+    """Return each node of a pydantic core schema, with the types of the validators around it."""
+    found: list[tuple[dict[str, Any], frozenset[str]]] = []
+    pending: list[tuple[Any, frozenset[str]]] = [(schema, frozenset())]
+    for part, validators in pending:  # the loop extends the list
+        if part.__class__ in (list, tuple):
+            pending += [(child, validators) for child in part]
+        elif part.__class__ is dict:
+            name = part.get("type")
+            around_children = validators
+            if isinstance(name, str):  # in a dict of fields, "type" may be a field's name
+                found.append((part, validators))
+                around_children = validators | _validators_of(part)
+            # A default's own value is the program's data, and not a schema.
+            children = [part.get("schema")] if name == "default" else part.values()
+            pending += [(child, around_children) for child in children]
+    return found
+
+
+def _validators_of(node: dict[str, Any]) -> set[str]:
+    """Return the types of the validators that a node is, or that its class's hooks work as."""
+    found = _VALIDATORS & {node["type"]}
+    if node.get("custom_init"):
+        found.add("function-before")
+    if node.get("post_init"):
+        found.add("function-after")
+    return found
+
+
 def schema_types(schema: object) -> list[str]:
     """Return the type of each node in a pydantic core schema, such as ``model`` or ``default``.
 
-    Two more names are ours. ``table`` stands for the class of a SQLModel table, and ``movable`` for
-    a container that passes through a validator function, which may reorder or drop its items.
+    One more name is ours: ``table`` stands for the class of a SQLModel table.
     """
     found: list[str] = []
-    # Each part comes with whether a validator function encloses it. The loop extends this list.
-    pending: list[tuple[Any, bool]] = [(schema, False)]
-    for part, is_validated in pending:
-        if part.__class__ in (list, tuple):
-            pending += [(child, is_validated) for child in part]
-        elif part.__class__ is dict:
-            if is_table(part.get("cls")):
-                found.append("table")
-            name = part.get("type")
-            if isinstance(name, str):  # in a dict of fields, "type" may be a field's name
-                found.append(name)
-            if is_validated and name in _CONTAINERS:
-                found.append("movable")
-            # A default's own value is the program's data, and not a schema.
-            children = [part.get("schema")] if name == "default" else part.values()
-            are_validated = is_validated or name in _VALIDATORS
-            pending += [(child, are_validated) for child in children]
+    for node, _ in schema_nodes(schema):
+        if is_table(node.get("cls")):
+            found.append("table")
+        found.append(node["type"])
     return found
+
+
+def may_hold_records(schema: object) -> bool:
+    """Return whether the values of a schema may be or contain records."""
+    return any(name in _MAY_BE_RECORDS for name in schema_types(schema))
 
 
 @lru_cache(maxsize=1024)
 def is_flat(kind: Any) -> bool:
-    """Return whether a model cannot contain other records."""
+    """Return whether a class is a model that cannot contain other records."""
+    if not is_base_model(kind):
+        return False
     types = schema_types(getattr(kind, "__pydantic_core_schema__", None))
     records = [name for name in types if name in _MAY_BE_RECORDS]
     return records == ["model"]  # only the model itself

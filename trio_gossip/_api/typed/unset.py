@@ -8,10 +8,11 @@ them to the value that it has read.
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping
+from functools import lru_cache
 from typing import Any, Final, get_args
 
 from trio_gossip._api.typed.marks import (
-    ByColumn,
     ByName,
     ByPosition,
     Column,
@@ -19,12 +20,21 @@ from trio_gossip._api.typed.marks import (
     Marks,
     UnsetWithParts,
 )
-from trio_gossip._api.typed.shapes import are_rows, fields_of, is_flat, sent_fields_of
+from trio_gossip._api.typed.shapes import (
+    are_rows,
+    attributes_of,
+    fields_of,
+    is_base_model,
+    is_flat,
+    items_of,
+    parts_of,
+    sent_fields_of,
+)
 
 _TYPED_DICT_KEYS: Final = 100
 """Number of keys up to which a dict may be a TypedDict. A larger one can be marked by column."""
 
-_LEAVES: Final = frozenset([str, int, float, bool, type(None)])
+LEAVES: Final = frozenset([str, int, float, bool, type(None)])
 """The classes whose values have no parts, and so no marks."""
 
 # Looking a member up in its enum is slow, and these are needed for each field.
@@ -40,21 +50,6 @@ class _JsonModel(dict[str, Any]):
         self.__pydantic_fields_set__ = set(fields)
 
 
-def _items(value: Any) -> Any:
-    """Return the values of a dict, or the items of a list or tuple. Other values have none."""
-    kind = value.__class__
-    if issubclass(kind, dict):
-        return value.values()
-    return value if issubclass(kind, (list, tuple)) else ()
-
-
-def _column_values(rows: Any, name: str) -> list[Any]:
-    """Return the value of one field in each row, with None for a row that lacks the field."""
-    return [
-        (row if type(row) is _JsonModel else getattr(row, "__dict__", {})).get(name) for row in rows
-    ]
-
-
 # -- the sender -------------------------------------------------------------------------
 
 
@@ -65,26 +60,100 @@ def find_marks(value: Any, *, omit: bool) -> Marks | None:
         value: A record, a container or any other value.
         omit: Whether to mark defaults as omitted, so that the receiver does not validate them.
     """
-    kind = value.__class__
-    if not fields_of(kind):
-        return _mark_container(value, omit=omit)
+    return _Search(omit=omit).mark(value)
 
-    sent_fields = sent_fields_of(kind)
-    # Only a model knows which fields were set. For a dataclass this is None.
-    given = getattr(value, "__pydantic_fields_set__", None)
-    marks = ByName()
-    for name, part in getattr(value, "__dict__", {}).items():
-        if name not in sent_fields:
-            continue
-        may_be_unset = given is None or name not in given
-        if omit and may_be_unset and _is_default(part, sent_fields[name]):
-            marks[name] = _OMITTED
-        elif may_be_unset and given is not None:
-            # Such a value, made by a factory for example, may hold further defaults to omit.
-            marks[name] = UnsetWithParts(find_marks(part, omit=True)) if omit else _UNSET
-        elif type(part) not in _LEAVES and (inner := find_marks(part, omit=omit)):
-            marks[name] = inner
-    return marks or None
+
+class _Search:
+    """One walk through a value that is being sent."""
+
+    def __init__(self, *, omit: bool) -> None:
+        self._omit = omit
+        self._enclosing: set[int] = set()
+        """The ids of the values around the current one. A part that is not sent as it is, for
+        example because it has a serializer, may refer to one of them."""
+
+    def mark(self, value: Any) -> Marks | None:
+        """Return the marks of any value."""
+        kind = value.__class__
+        if kind in LEAVES or id(value) in self._enclosing:
+            return None
+        if not self._omit and is_flat(kind):  # most models, whose values need no look
+            return _mark_flat(kind, frozenset(value.__pydantic_fields_set__))
+
+        self._enclosing.add(id(value))
+        is_record = attributes_of(kind) or is_base_model(kind)
+        marks = self._mark_record(value) if is_record else self._mark_container(value)
+        self._enclosing.remove(id(value))
+        return marks
+
+    def _mark_record(self, value: Any) -> ByName | None:
+        """Return the marks of a record's fields, including a model's extra fields."""
+        kind = value.__class__
+        declared = attributes_of(kind)
+        omittable = sent_fields_of(kind) if self._omit else {}
+        extra = getattr(value, "__pydantic_extra__", None) or ()
+        # Only a model knows which fields were set. For another record this is None.
+        given = getattr(value, "__pydantic_fields_set__", None)
+        marks = ByName()
+        for name, part in parts_of(value).items():
+            if name not in declared and name not in extra:
+                continue  # an excluded field, or the result of a cached_property
+            is_unset = given is not None and name not in given
+            may_omit = name in omittable and (is_unset or given is None)
+            if may_omit and _is_default(part, omittable[name]):
+                marks[name] = _OMITTED
+                continue
+            inner = None if type(part) in LEAVES else self.mark(part)
+            if is_unset:  # a default may itself be a model with unset fields
+                marks[name] = UnsetWithParts(inner) if inner else _UNSET
+            elif inner:
+                marks[name] = inner
+        return marks or None
+
+    def _mark_container(self, value: Any) -> Marks | None:
+        """Return the marks of a value that is not a record."""
+        kind: Any = value.__class__
+        if not self._omit:  # a column cannot say that a field is omitted
+            # Columns go by position, which a small dict may lose: validation reorders a TypedDict.
+            is_large_dict = kind is dict and len(value) > _TYPED_DICT_KEYS
+            rows = list(value.values()) if is_large_dict else value
+            if _fit_columns(rows):
+                return self._mark_rows(rows)
+
+        # A set is written in the order in which it iterates.
+        items = value if issubclass(kind, (set, frozenset)) else items_of(value)
+        if LEAVES.issuperset(map(type, items)):
+            return None
+        found = [self.mark(item) for item in items]
+        if not any(found):
+            return None
+        # By key where possible, since validation reorders a TypedDict.
+        if issubclass(kind, Mapping) and {str}.issuperset(map(type, value)):
+            return ByName(zip(value, [inner or Flag.NOTHING for inner in found], strict=True))
+        return ByPosition(found)
+
+    def _mark_rows(self, rows: list[Any]) -> ByName | None:
+        """Return the columns of a list of models of one class."""
+        kind = rows[0].__class__
+        given_by_row = [row.__pydantic_fields_set__ for row in rows]
+        always_given = given_by_row[0].intersection(*given_by_row)
+        columns = ByName()
+        for name in fields_of(kind):
+            digits = ""
+            if name not in always_given:
+                digits = "".join(["0" if name in given else "1" for given in given_by_row])
+            inner = None
+            if not is_flat(kind) and name in sent_fields_of(kind):
+                inner = self.mark([row.__dict__.get(name) for row in rows])
+            if digits or inner:
+                columns[name] = Column(digits, inner)
+        return columns or None
+
+
+@lru_cache(maxsize=1024)
+def _mark_flat(kind: Any, given: frozenset[str]) -> ByName | None:
+    """Return the marks of a model without further records. Models with the same ones share them."""
+    return ByName({name: _UNSET for name in sent_fields_of(kind) if name not in given}) or None
 
 
 def _is_default(value: object, field: Any) -> bool:
@@ -94,43 +163,12 @@ def _is_default(value: object, field: Any) -> bool:
     return is_same and value not in get_args(hint)
 
 
-def _mark_container(value: Any, *, omit: bool) -> Marks | None:
-    """Return the marks of a value that is not a record."""
-    if not omit:  # a column cannot say that a field is omitted
-        # Columns go by position, which a smaller dict may lose: validation reorders a TypedDict.
-        is_large_dict = value.__class__ is dict and len(value) > _TYPED_DICT_KEYS
-        rows = list(value.values()) if is_large_dict else value
-        if are_rows(rows):
-            return _mark_rows(rows)
-
-    items = _items(value)
-    if _LEAVES.issuperset(map(type, items)):
-        return None
-    found = [find_marks(item, omit=omit) for item in items]
-    if not any(found):
-        return None
-    # By key where possible, since validation reorders a TypedDict.
-    if hasattr(value, "keys") and {str}.issuperset(map(type, value)):
-        return ByName(zip(value, [inner or Flag.NOTHING for inner in found], strict=True))
-    return ByPosition(found)
-
-
-def _mark_rows(rows: list[Any]) -> ByColumn | None:
-    """Return the marks of a list of models of one class."""
+def _fit_columns(rows: Any) -> bool:
+    """Return whether a value is a list of models whose declared fields hold all their marks."""
+    if not are_rows(rows):
+        return False
     kind = rows[0].__class__
-    given_by_row = [row.__pydantic_fields_set__ for row in rows]
-    always_given = given_by_row[0].intersection(*given_by_row)
-    columns: dict[str, Column] = {}
-    for name in fields_of(kind):
-        digits = ""
-        if name not in always_given:
-            digits = "".join(["0" if name in given else "1" for given in given_by_row])
-        inner = None
-        if not is_flat(kind) and name in sent_fields_of(kind):
-            inner = find_marks(_column_values(rows, name), omit=False)
-        if digits or inner:
-            columns[name] = Column(digits, inner)
-    return ByColumn(columns) if columns else None
+    return is_flat(kind) or kind.model_config.get("extra") != "allow"
 
 
 # -- the receiver -----------------------------------------------------------------------
@@ -140,7 +178,7 @@ def apply_marks(value: Any, marks: Marks) -> None:
     """Unset the marked fields of models, and remove the omitted ones from parsed JSON.
 
     Marks for parts that the value lacks are ignored, since the receiver's type may differ from the
-    sender's.
+    sender's. So are those for a set, whose order is not the sender's; see ``second_reading.py``.
     """
     if isinstance(marks, ByName):
         _apply_by_name(value, marks)
@@ -149,15 +187,14 @@ def apply_marks(value: Any, marks: Marks) -> None:
             if inner is not None:
                 apply_marks(item, inner)
     else:
-        for name, column in marks.columns.items():
-            _apply_column(_items(value), name, column)
+        raise ValueError("the marks of its unset fields are malformed")  # noqa: TRY004 - bad data
 
 
 def _apply_by_name(value: Any, marks: ByName) -> None:
-    """Apply marks to the fields of a record, or to the values of a dict."""
-    is_dict = issubclass(value.__class__, dict)
-    parts: Any = value if is_dict else getattr(value, "__dict__", {})
+    """Apply marks to the fields of a record, the values of a dict or the columns of a list."""
     given = getattr(value, "__pydantic_fields_set__", None)  # None unless it is a model
+    kind: Any = value.__class__
+    parts = None  # most models have only flags, so their parts are looked up on demand
     for name, mark in marks.items():
         if mark is _UNSET:
             if given:
@@ -165,8 +202,11 @@ def _apply_by_name(value: Any, marks: ByName) -> None:
             continue
         if isinstance(mark, Flag):
             # Marks are applied to the JSON, and again to the model, whose default must stay.
-            if mark is _OMITTED and is_dict:
-                parts.pop(name, None)
+            if mark is _OMITTED and issubclass(kind, dict):
+                value.pop(name, None)
+            continue
+        if isinstance(mark, Column):
+            _apply_column(_items(value), name, mark)
             continue
 
         inner: Marks | None
@@ -177,14 +217,33 @@ def _apply_by_name(value: Any, marks: ByName) -> None:
         else:
             inner = mark
         if inner is not None:
-            # The JSON of a RootModel is that of its one field.
-            if_missing = value if name == "root" else None
-            apply_marks(parts.get(name, if_missing), inner)
+            parts = parts or parts_of(value)
+            apply_marks(parts[name] if name in parts else _missing_part(value, name), inner)
+
+
+def _is_root_model(value: Any) -> bool:
+    return getattr(value.__class__, "__pydantic_root_model__", False)
+
+
+def _items(value: Any) -> Any:
+    """Return the items of a container, around which only the receiver may have a RootModel."""
+    return items_of(value.root if _is_root_model(value) else value)
+
+
+def _missing_part(value: Any, name: str) -> Any:
+    """Return what stands for a part that a value lacks, since only one side has a RootModel."""
+    if name == "root":  # the JSON of a RootModel is that of its one field
+        return value
+    return parts_of(value.root).get(name) if _is_root_model(value) else None
 
 
 def _apply_column(rows: Any, name: str, column: Column) -> None:
     if column.inner is not None:
-        apply_marks(_column_values(rows, name), column.inner)
+        values = [
+            parts[name] if name in parts else _missing_part(row, name)
+            for row, parts in zip(rows, map(parts_of, rows), strict=True)
+        ]
+        apply_marks(values, column.inner)
     for row, digit in zip(rows, column.digits, strict=False):
         if digit == "1" and (given := getattr(row, "__pydantic_fields_set__", None)):
             given.discard(name)
@@ -197,8 +256,8 @@ def without_omitted(body: bytes, marks: Marks) -> bytes:
     return json.dumps(tree).encode()
 
 
-def without_unset(body: bytes, marks: Marks) -> bytes:
-    """Return JSON with only the fields that were set."""
+def without_unset(body: bytes, marks: Marks, *, keep: frozenset[str]) -> bytes:
+    """Return JSON with only the fields that were set, and those with the names to ``keep``."""
     models: list[_JsonModel] = []
 
     def collect(fields: dict[str, Any]) -> _JsonModel:
@@ -209,6 +268,6 @@ def without_unset(body: bytes, marks: Marks) -> bytes:
     tree = json.loads(body, object_hook=collect)
     apply_marks(tree, marks)
     for model in models:
-        for name in model.keys() - model.__pydantic_fields_set__:
+        for name in model.keys() - model.__pydantic_fields_set__ - keep:
             del model[name]
     return json.dumps(tree).encode()
