@@ -1,4 +1,4 @@
-"""Django's connection pool, with a real PostgreSQL."""
+"""Django's connection pool and persistent connections, with a real PostgreSQL."""
 
 import os
 import shutil
@@ -34,4 +34,9 @@ def postgresql():
 
 def test_jobs_and_handlers_release_the_connections_that_they_open(postgresql):
     program = Path(__file__).with_name("django_jobs.py")
+    subprocess.run([sys.executable, "-P", program, postgresql], check=True, timeout=90)
+
+
+def test_jobs_and_handlers_keep_their_connections_as_requests_do(postgresql):
+    program = Path(__file__).with_name("django_persistent.py")
     subprocess.run([sys.executable, "-P", program, postgresql], check=True, timeout=90)

@@ -1,30 +1,99 @@
-"""Django's database connections, which belong to a thread and outlive it unless they are closed."""
+"""Django's database connections in the threads that run jobs and handlers.
+
+A connection belongs to a thread, and Django looks after it only before and after a request. A job's
+run or a handler's call is treated as a request here, so ``CONN_MAX_AGE``, health checks and pools
+apply to it. Unlike a request, a job may run in its caller's thread, in the middle of other work.
+So only the connections that jobs and handlers have opened are ever closed.
+"""
 
 from __future__ import annotations
 
 import sys
+import threading
+import weakref
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 if TYPE_CHECKING:
     from collections.abc import Generator
 
+_Connections: TypeAlias = dict[Any, object]
+"""Django's object for each database, with the driver's connection that it holds."""
+
 
 @contextmanager
 def releasing_connections() -> Generator[None]:
-    """Close the connections that this thread opens in the block, or return them to their pool."""
-    before = _open_connections()  # the caller of a blocking job may be in a transaction
+    """Close this thread's broken and expired connections around the block, as around a request."""
+    kept = _THREAD.kept.connections
+    of_caller: _Connections = {}
+    for database, connection in _open_connections().items():
+        is_in_transaction = not database.autocommit
+        if kept.get(database) is connection and not is_in_transaction:
+            del kept[database]  # a nested block has to leave it alone
+            _release(database)  # it may have expired since the last block
+        else:
+            of_caller[database] = connection
     try:
         yield
     finally:
-        for connection in _open_connections() - before:
-            with suppress(sys.modules["django.db"].Error):  # finished work must not be repeated
-                connection.close()
+        for database, connection in _open_connections().items():
+            if of_caller.get(database) is connection:
+                continue
+            _release(database)
+            if database.connection is not None:
+                kept[database] = database.connection
 
 
-def _open_connections() -> set[Any]:
+def _release(database: Any) -> None:
+    """Close a connection, or return it to its pool, unless Django would use it again."""
+    with _ignoring_database_errors():
+        if database.autocommit:
+            database.close_if_unusable_or_obsolete()
+        else:  # the next block would take an unfinished transaction for its caller's
+            database.close()
+
+
+def _close_all(connections: _Connections) -> None:
+    for database in connections:
+        # After a fork this runs in another thread, where Django refuses, as it should.
+        with _ignoring_database_errors():
+            database.close()
+
+
+def _ignoring_database_errors() -> suppress:
+    """Return a block for cleanup, whose failure must not get finished work repeated."""
+    return suppress(sys.modules["django.db"].Error)
+
+
+def _open_connections() -> _Connections:
     """Return this thread's open connections, or none if the program has not set Django up."""
     connections = getattr(sys.modules.get("django.db"), "connections", None)
     if connections is None or not sys.modules["django.conf"].settings.configured:
-        return set()
-    return {database for database in connections.all() if database.connection is not None}
+        return {}
+    if sys.modules["django"].VERSION >= (4, 1):
+        # The driver of a database that this process never uses may not even be installed.
+        databases = connections.all(initialized_only=True)
+    else:
+        databases = connections.all()
+    return {each: each.connection for each in databases if each.connection is not None}
+
+
+class _Kept:
+    """The connections that stay open in one thread for its next job or handler."""
+
+    def __init__(self) -> None:
+        self.connections: _Connections = {}
+        # An idle worker thread ends after a few seconds. Django's objects are in reference cycles,
+        # so its connections would stay open until the next full garbage collection.
+        at_end_of_thread = weakref.finalize(self, _close_all, self.connections)
+        at_end_of_thread.atexit = False  # a forked child must not close its parent's connections
+
+
+class _ThreadState(threading.local):
+    """The attributes of one thread, which Python frees in that thread as it ends."""
+
+    def __init__(self) -> None:
+        self.kept = _Kept()
+
+
+_THREAD = _ThreadState()
