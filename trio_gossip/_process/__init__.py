@@ -37,13 +37,17 @@ manual, and does without a private name that is missing. The promises are in
 ``recancel``
     * A weak reference to the cancellation, and ``_asyncio_future_blocking``: a function that
       swallows its cancellation is cancelled again (``job_rules.rst``).
+``executor_work``
+    * The stacks of all threads, and the executors' work items: after a timeout, a job waits for
+      its threads of ``asyncio.to_thread`` (``job_rules.rst``).
 ``job_frames``
     * The frames of a ``SystemExit``: a signal handler's exit ends the program, whereas a job's own
       exit ends only its run.
     * Bytecode and error texts: a function that needs the loop only to make the awaitable that it
       returns still works (``job_rules.rst``).
 ``django_connections``
-    * Django's connections of a thread: jobs and handlers release them (``frameworks.rst``).
+    * Django's connections of a thread: jobs and handlers keep and release them as requests do
+      (``frameworks.rst``).
 ``poller``
     * Three attributes of trio's run loop: the measured speed of calls on asyncio and threads.
 

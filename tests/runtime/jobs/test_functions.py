@@ -354,11 +354,13 @@ def stuck(monkeypatch):
 
 
 @pytest.mark.long
-def test_threads_that_outlast_their_timeout_are_logged_and_do_not_pile_up(stuck, caplog):
+@pytest.mark.parametrize("is_plain", [False, True])
+def test_threads_that_outlast_their_timeout_are_logged_and_do_not_pile_up(stuck, is_plain, caplog):
     async def main(network):
         async with network.clusters("a", "b", job_patience=5) as members:
             for each in members:
-                each.add_every("job", 1, stuck, each.local.name, timeout=0.5)
+                call = [stuck] if is_plain else [asyncio.to_thread, stuck]
+                each.add_every("job", 1, *call, each.local.name, timeout=0.5)
             for count in (1, 2):
                 while len(stuck.began) < count:
                     await asyncio.sleep(0.1)
@@ -373,6 +375,64 @@ def test_threads_that_outlast_their_timeout_are_logged_and_do_not_pile_up(stuck,
     play(main)
     assert "a thread of the job 'job' is still working after its timeout" in caplog.text
     assert "an earlier run has not ended" in caplog.text
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("last", [0, 1])
+def test_a_job_that_has_timed_out_waits_for_the_last_of_its_threads(stuck, last):
+    gates = [threading.Event(), threading.Event()]
+    began = threading.Barrier(3)
+    ended, runs = [], []
+
+    def work(gate):
+        began.wait(PATIENCE)
+        gate.wait(PATIENCE)
+        ended.append(gate)
+        raise OSError
+
+    async def job():
+        runs.append(current_job())
+        if len(runs) == 1:
+            await asyncio.gather(*(asyncio.to_thread(work, gate) for gate in gates))
+
+    async def main(network):
+        async with network.clusters("a", job_patience=5) as (a,):
+            a.add_every("job", 1, job, timeout=0.5)
+            while not runs:
+                await asyncio.sleep(0.1)
+            began.wait(PATIENCE)
+            gates.append(gates.pop(last))
+            await asyncio.sleep(10)
+            gates[0].set()
+            while not ended:
+                await asyncio.sleep(0.1)
+            await asyncio.sleep(10)
+            assert len(runs) == 1
+            gates[1].set()
+            while len(runs) == 1:
+                await asyncio.sleep(0.1)
+
+    play(main)
+
+
+def test_a_job_that_has_timed_out_does_not_wait_for_other_threads(stuck):
+    runs = []
+
+    async def job():
+        runs.append(current_job())
+        await asyncio.Event().wait()
+
+    async def main(network):
+        async with network.clusters("a") as (a,):
+            a.add_every("other", 1, asyncio.to_thread, stuck, "other")
+            while not stuck.began:
+                await asyncio.sleep(0.1)
+            a.add_every("job", 1, job, timeout=0.5)
+            await asyncio.sleep(5)
+            assert len(runs) > 1
+            stuck.released.set()
+
+    play(main)
 
 
 def test_a_singleton_waits_quietly_for_the_run_of_the_periodic_job_that_it_replaces(stuck, caplog):

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Collection
     from concurrent.futures import Future
 
     from trio_gossip._runtime.jobs.run import RunState
@@ -29,6 +29,26 @@ def in_this_run(function: Callable[[], None]) -> Callable[[object], None]:
             token.run_sync_soon(function)
 
     return call
+
+
+def _end_of_all(threads: Collection[Future[Any]]) -> Future[None]:
+    """Return a future that is done when the last of the threads has ended, in whatever way."""
+    from concurrent.futures import Future  # only a job with threads needs it
+
+    all_ended: Future[None] = Future()
+    all_ended.set_running_or_notify_cancel()  # like its threads, it cannot be cancelled
+    working = set(threads)
+    lock = threading.Lock()
+
+    def on_end(thread: Future[Any]) -> None:
+        with lock:
+            working.remove(thread)
+            if not working:
+                all_ended.set_result(None)
+
+    for thread in threads:
+        thread.add_done_callback(on_end)
+    return all_ended
 
 
 class Threads:
@@ -84,6 +104,11 @@ class Threads:
         finally:
             returned.set()
         return ended.result()
+
+    async def wait_for_abandoned(self, run: RunState, threads: Collection[Future[Any]]) -> None:
+        """Wait for the threads that a cancelled run has started, as for a plain function."""
+        if threads:
+            await self._stop_thread(run, _end_of_all(threads))
 
     async def _wait_briefly(self, returned: threading.Event) -> None:
         """Hold the kit's clock long enough for a singleton's thread to return an awaitable."""

@@ -1,0 +1,93 @@
+"""The search for calls of ``asyncio.to_thread`` whose tasks have stopped waiting for them.
+
+A cancelled task abandons its thread, and then only that thread refers to the call. So the call is
+looked for in the stacks of all threads. An executor's thread holds it in the frame of
+``_WorkItem.run``, as ``partial(context.run, function)``, and the context tells who has made it.
+"""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from contextlib import suppress
+from contextvars import Context
+from functools import partial
+from traceback import walk_stack
+from types import BuiltinMethodType, FunctionType
+from typing import TYPE_CHECKING, Any, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from concurrent.futures import Future
+    from contextvars import ContextVar
+    from types import FrameType
+
+_READS_MAX: Final = 5
+"""Maximum number of times that the threads' stacks are read after a job's timeout. The job does not
+wait for a thread of ``asyncio.to_thread`` whose stack was incomplete each time.
+"""
+
+_WRAPPERS_MAX: Final = 4
+"""Maximum number of wrappers that monitoring libraries may put around a call of
+``asyncio.to_thread``. With more, a job that has timed out does not wait for the call's thread.
+"""
+
+_SUSPENDABLE: Final = inspect.CO_GENERATOR | inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
+
+
+def find_executor_work(variable: ContextVar[Any], value: object) -> set[Future[Any]]:
+    """Return the futures of the running calls in whose context ``variable`` is ``value``."""
+    found: set[Future[Any]] = set()
+    for frame in _frames_of_all_threads():
+        item = _work_item(frame)
+        future: Future[Any] | None = getattr(item, "future", None)
+        if future is None:
+            continue
+        contexts = _contexts(_submitted_function(item), _WRAPPERS_MAX)
+        if any(context.get(variable) is value for context in contexts):
+            found.add(future)
+    return found
+
+
+def _frames_of_all_threads() -> Iterator[FrameType]:
+    """Yield each frame of each thread, possibly more than once."""
+    top_frames = getattr(sys, "_current_frames", dict[int, Any])
+    for _ in range(_READS_MAX):
+        stacks = [[frame for frame, _ in walk_stack(top)] for top in top_frames().values()]
+        for stack in stacks:
+            yield from stack
+        # The threads go on meanwhile. A generator that yields loses the link to its caller, which
+        # hides the rest of its stack.
+        if not any(stack[-1].f_code.co_flags & _SUSPENDABLE for stack in stacks):
+            return
+
+
+def _work_item(frame: FrameType) -> object:
+    """Return the executor's record of the call that a frame runs, or None for any other frame."""
+    is_in_executor = frame.f_globals.get("__name__") == "concurrent.futures.thread"
+    if is_in_executor and frame.f_code.co_qualname == "_WorkItem.run":
+        return frame.f_locals.get("self")
+    return None
+
+
+def _submitted_function(item: object) -> object:
+    if sys.version_info >= (3, 14):
+        function, *_ = getattr(item, "task", [None])
+        return function
+    return getattr(item, "fn", None)
+
+
+def _contexts(function: Any, wrappers_left: int) -> Iterator[Context]:
+    """Yield the contexts that a submitted function may enter.
+
+    Types are compared exactly, because ``isinstance`` would evaluate a program's lazy objects.
+    """
+    if type(function) is partial:
+        function = function.func
+    if type(function) is BuiltinMethodType and type(function.__self__) is Context:
+        yield function.__self__
+    elif type(function) is FunctionType and wrappers_left > 0:
+        # Sentry and OpenTelemetry each wrap whatever is submitted to an executor in a closure.
+        for cell in function.__closure__ or ():
+            with suppress(ValueError):  # the variable has no value
+                yield from _contexts(cell.cell_contents, wrappers_left - 1)
