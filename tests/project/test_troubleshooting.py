@@ -176,6 +176,13 @@ async def peers_cannot_keep_expiring_keys(network):
         await a.leave()
 
 
+async def a_peer_accepts_no_connection(network):
+    async with network.clusters("a", "b") as (a, _):
+        with network.firewall(target="b", datagrams=True):
+            a.expiring("revoked", ttl=60).set("token", b"")
+            await a.expiring("revoked", ttl=60).flush()
+
+
 async def a_loop_hangs(network):
     async with network.clusters("a") as (a,):
         offer = asyncio.create_task(a.run_while_owner("job", asyncio.Event().wait))
@@ -230,6 +237,7 @@ def without_numbers(text):
 def test_the_page_quotes_real_log_lines(caplog):
     scenes = jobs_go_wrong, members_go_away, the_last_member_stops, hosts_stay_apart
     scenes += expiring_keys_are_at_risk, peers_cannot_keep_expiring_keys
+    scenes += (a_peer_accepts_no_connection,)
     scenes += jobs_are_mistaken, a_migration_may_run_twice, a_store_is_locked
     for scene in scenes:
         (network := GossipNetwork()).run(scene, network)

@@ -16,6 +16,7 @@ from trio_gossip._model.errors import (
 from trio_gossip._model.members import MemberState, name_error
 from trio_gossip._runtime.exceptions import raise_unwrapped
 from trio_gossip.services._finding.silence import describe_silence
+from trio_gossip.services._state.lineage import list_keys
 
 if TYPE_CHECKING:
     from os import PathLike
@@ -201,9 +202,20 @@ class DiagnosticsMixin:
             "not saving": store_trouble or "",
             "refusing": finding.describe_refusing(trio.current_time()) or "",
             "alone": describe_silence(silent_seeds) if silent_seeds else "",
+            "skipping": self._describe_skipped(),
             "wrong clock": self._describe_clocks(),
             "slow": slow,
         }
+
+    def _describe_skipped(self) -> str:
+        """Return the advice for live peers that confirm no expiring keys, or an empty string."""
+        peers = self._driver.expiring.skipped()
+        if not peers:
+            return ""
+        return (
+            f"this member's expiring keys are not confirmed by {list_keys(peers)}, so flush skips"
+            " them; check that this member can open a TCP connection to them"
+        )
 
     def _describe_clocks(self) -> str:
         """Return the advice for a clock that differs from those of peers, or an empty string."""

@@ -16,6 +16,7 @@ from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._runtime.state.watch import StateChanges
 from trio_gossip._util.exports import exported_from, named_in_errors
 from trio_gossip._util.json_values import dump_json
+from trio_gossip._util.real_clock import check_timeout
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -149,16 +150,26 @@ class ExpiringMap(ExpiringView[StateChanges]):
         that push is still in the mailbox.
         """
 
-    async def flush(self) -> None:
+    async def flush(self, timeout: float | None = None) -> tuple[str, ...]:  # noqa: ASYNC109 - also for asyncio and threads
         """Wait until all live members can read what this member has written to its expiring maps.
 
-        This waits for a first join, and for a silent member until it is declared failed.
+        This waits for a first join, and for a silent member until it is declared failed. It does
+        not wait until a new member has fetched all keys, since that member is not ready meanwhile.
+        A live member that does not respond for ``floor_stalled`` seconds is skipped until it does.
+        A member without peers waits for its store, if it has one.
+
+        Args:
+            timeout: The seconds after which to stop waiting. The writes are still sent.
+
+        Returns:
+            The names of the live members that have not confirmed the writes, sorted. They get the
+            writes later. A member without peers names itself if its store has not saved them.
 
         Raises:
-            PeerUnreachableError: This member is cut off, so the writes are not confirmed.
+            PeerUnreachableError: This member is cut off, or is still joining at the timeout.
             LocalProtocolError: A peer has no room for them, or this member has left or stopped.
         """
-        await self._maps.flush()
+        return await self._maps.flush(check_timeout(timeout))
 
     def _write(self, key: str, value: bytes | None, ttl: float) -> bool:
         return self._maps.write(self._name, key, value, ttl, self._ttl)

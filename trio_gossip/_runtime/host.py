@@ -65,6 +65,13 @@ class Host(Protocol):
         ...
 
 
+def engine_time(host: Host, now: float) -> float:
+    """Convert trio's time to the engine's, also between turns. It stands still during a stall."""
+    engine = host.engine
+    stalls_at = engine.next_deadline + host.config.stall_threshold
+    return min(now, stalls_at) - engine.stalled_seconds
+
+
 class Feature:
     """A part of a member that runs beside the engine. ``Driver.features`` lists them all.
 
@@ -81,6 +88,9 @@ class Feature:
 
     def contact_changed(self) -> None:
         """Handle the start or the end of this member's isolation."""
+
+    def missed_writes(self) -> None:
+        """Handle the news that this member was declared failed while its process was paused."""
 
     def end(self) -> None:
         """End all iterators and wake all waiting calls, because the cluster has stopped."""

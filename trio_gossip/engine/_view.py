@@ -73,6 +73,11 @@ class EngineView:
         return self._context.awareness.score
 
     @property
+    def absences(self) -> int:
+        """Return how often this member has learnt that it was declared failed during a pause."""
+        return self._context.guard.absences
+
+    @property
     def is_isolated(self) -> bool:
         """Return whether this member is isolated: no probe target or intermediary responds."""
         return self._context.guard.isolated

@@ -9,6 +9,7 @@ import pytest
 
 from trio_gossip import LocalProtocolError
 from trio_gossip.codec import DecodeError
+from trio_gossip.services._expiring import channels
 from trio_gossip.services._expiring import replica as limits
 from trio_gossip.services._expiring.channels import (
     COMPARE,
@@ -18,8 +19,10 @@ from trio_gossip.services._expiring.channels import (
     Sender,
 )
 from trio_gossip.services._expiring.intake import COMPARE_SECONDS, Intake
+from trio_gossip.services._expiring.patience import PeerStanding
 from trio_gossip.services._expiring.replica import EXPIRED_MAX, Replica, Usage
 from trio_gossip.services._expiring.rows import encode_row, value_of
+from trio_gossip.services._topics.wire import pack_batch
 
 TTL, SKEW = 600, 60
 
@@ -34,6 +37,9 @@ class Peer:
 
     def wall_ms(self) -> float:
         return 1000 * (1.7e9 + self.now)
+
+    def running_time(self) -> float:
+        return self.now
 
     def report(self) -> MemberReport:
         return self.says
@@ -226,3 +232,68 @@ def test_watchers_see_a_key_again_when_a_fast_clock_is_corrected() -> None:
     for seconds, change in ((10, (row, None)), (-10, (None, row)), (5, (row, None))):
         a.wait(seconds)
         assert a.replica.take_changes() == ({}, {"m\0k": change})
+
+
+def newcomer() -> Peer:
+    peer = Peer("new")
+    peer.says = MemberReport.BEHIND
+    return peer
+
+
+def test_a_newcomer_confirms_a_write_from_before_it_accepted_without_a_comparison() -> None:
+    a, new = Peer(), newcomer()
+    a.set("old")
+    link = Link(a, new)
+    link.sender.push(pack_batch([a.set("login")]))
+    link.sender.mark(1)
+    link.settle()
+    assert (link.sender.confirmed, link.sender.acked) == (1, 0)
+    assert (new.get("login"), new.get("old")) == (b"v", None)
+    link.compare()
+    assert (link.sender.acked, new.get("old")) == (1, b"v")
+
+
+def test_a_peer_that_has_become_ready_confirms_only_after_its_comparison() -> None:
+    a, new = Peer(), newcomer()
+    link = Link(a, new)
+    link.settle()
+    new.says = MemberReport(0)
+    link.sender.mark(1)
+    link.settle()
+    assert link.sender.confirmed == 0
+    link.compare()
+    assert link.sender.confirmed == 1
+
+
+@pytest.mark.parametrize("cause", ["too many writes", "a broken connection"])
+def test_a_newcomer_that_may_have_missed_a_write_gets_no_early_mark(cause, monkeypatch) -> None:
+    a, new = Peer(), newcomer()
+    link = Link(a, new)
+    if cause == "too many writes":
+        monkeypatch.setattr(channels, "HELD_BYTES_MAX", 10)
+        link.sender.push(pack_batch([a.set("login")]))
+    else:
+        link.settle()
+        link.sender.push(pack_batch([a.set("login")]))
+        broken = link.sender
+        link = Link(a, new)
+        link.sender = Sender(a, "new", previous=broken)
+    link.sender.mark(1)
+    link.settle()
+    assert link.sender.confirmed == 0
+    link.compare()
+    assert (link.sender.confirmed, new.get("login")) == (1, b"v")
+
+
+def test_connections_that_break_before_a_confirmation_do_not_prolong_the_wait() -> None:
+    a, b = Peer(), Peer("b")
+    sender = Sender(a, "b")
+    for _ in range(3):
+        a.wait(4)
+        link = Link(a, b)
+        sender = link.sender = Sender(a, "b", previous=sender)
+        sender.mark(1)
+        link.settle()
+        assert sender.patience.awaited_since == 0
+    link.compare()
+    assert sender.patience.standing is PeerStanding.SETTLED

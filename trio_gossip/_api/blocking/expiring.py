@@ -60,10 +60,10 @@ class BlockingExpiring(ExpiringView[BlockingReading[StateChange]]):
         self._inside = inside
         self._backend = backend
 
-    def flush(self) -> None:
+    def flush(self, timeout: float | None = None) -> tuple[str, ...]:
         """See :meth:`ExpiringMap.flush`."""
-        start = partial(self._thread.start, self._inside.flush)
-        return cast("None", self._backend.wait("ExpiringMap.flush", start))
+        start = partial(self._thread.start, partial(self._inside.flush, timeout))
+        return cast("tuple[str, ...]", self._backend.wait("ExpiringMap.flush", start))
 
     def _check_read(self, what: str, text: str) -> None:
         self._thread.check_running()  # after a stop or a fork, the copy gets no more updates

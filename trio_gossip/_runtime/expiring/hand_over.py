@@ -46,14 +46,17 @@ class DrainExpiring:
         """Return the number of records that have not been handed over."""
         replica = self._mesh.replica
         if self._flushed_writes is None:
-            return len(replica.rows)
+            # Even a member without records hands over. That tells its peers that they need not
+            # compare with each other after its leave.
+            least = 1 if self._mesh.senders else 0
+            return max(len(replica.rows), least)
         return replica.writes - self._flushed_writes
 
     async def flush(self) -> None:
         """Hand the records over, or warn that no member keeps them."""
         replica = self._mesh.replica
         writes = replica.writes  # a write during the hand-over is left for the next flush
-        if replica.rows:
+        if replica.rows or self._mesh.senders:
             has_heir = await self._hand_over()
             is_kept = has_heir or self._mesh.is_stored()
             # Only live keys are worth a warning, and only if no earlier flush has covered them.

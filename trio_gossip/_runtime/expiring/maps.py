@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -9,9 +10,11 @@ import trio
 from trio_gossip._model.errors import ClusterStoppedError, LocalProtocolError, PeerUnreachableError
 from trio_gossip._runtime.expiring.hand_over import DrainExpiring
 from trio_gossip._runtime.expiring.mesh import Mesh
+from trio_gossip._runtime.expiring.skipping import skipped_peers
 from trio_gossip._runtime.readiness import Hold
 from trio_gossip._runtime.state.watch import StateChange
 from trio_gossip.services._expiring.channels import MemberReport
+from trio_gossip.services._expiring.patience import PeerStanding
 from trio_gossip.services._expiring.rows import MAP_NAME_BYTES_MAX, deadline_of, value_of, writer_of
 from trio_gossip.services._state.records import is_key
 from trio_gossip.services._state.store import check_write
@@ -159,31 +162,66 @@ class ExpiringMaps:
             assert row is not None
             self._watchers.deliver(name, ("", key), StateChange(writer_of(row), key, value))
 
-    async def flush(self) -> None:
-        """Wait until each active peer that can hold the maps has the writes made so far.
+    def skipped(self) -> list[str]:
+        """Return the live peers that a flush skips, because they do not respond."""
+        return skipped_peers(self.mesh.senders.values())
 
-        Raises:
-            PeerUnreachableError: This member is isolated or refused, so peers may run without them.
-            LocalProtocolError: A peer has no room for them, or this member has left or stopped.
-        """
+    async def flush(self, seconds: float | None) -> tuple[str, ...]:
+        """Wait until the peers have the writes made so far, as :meth:`.ExpiringMap.flush` does."""
         host = self._host
         senders = self.mesh.senders.values()  # a live view: a peer that fails drops out of it
         await host.check_running()
         mark = self.mesh.mark()
+        deadline = math.inf if seconds is None else trio.current_time() + seconds
         await trio.lowlevel.checkpoint()
-        while True:
-            # This comes first, because a member that is cut off has no peers left to wait for.
-            if host.engine.is_isolated or Hold.REFUSED in self._readiness:
-                raise PeerUnreachableError("the writes are not confirmed: this member is cut off")
-            knows_all_peers = Hold.JOINING not in self._readiness
-            if knows_all_peers and all(sender.acked >= mark for sender in senders):
-                break
-            await host.check_running()
-            if host.engine.is_leaving:
-                raise LocalProtocolError("this member has left the cluster")
-            await self.mesh.progress.park()
+        with trio.move_on_at(deadline):
+            await self._wait_for_peers(mark)
+
+        if Hold.JOINING in self._readiness:  # there is nobody to name, yet peers may lack them
+            raise PeerUnreachableError("the writes are not confirmed: this member is still joining")
         for sender in senders:
             if MemberReport.FULL in sender.report:
                 raise LocalProtocolError(
                     f"{sender.peer} has no room for this member's expiring keys"
                 )
+        if not senders and not await self._save(deadline):
+            return (host.config.name,)
+        return tuple(sorted(sender.peer for sender in senders if sender.confirmed < mark))
+
+    async def _wait_for_peers(self, mark: int) -> None:
+        """Wait until each peer has confirmed a mark, has failed or is skipped."""
+        host = self._host
+        while True:
+            if self._is_cut_off():
+                raise PeerUnreachableError("the writes are not confirmed: this member is cut off")
+            knows_all_peers = Hold.JOINING not in self._readiness
+            if knows_all_peers and not self._awaits_a_peer(mark):
+                return
+            await host.check_running()
+            if host.engine.is_leaving:
+                raise LocalProtocolError("this member has left the cluster")
+            await self.mesh.progress.park()
+
+    def _is_cut_off(self) -> bool:
+        """Return whether peers may be running that this member cannot reach at all."""
+        if Hold.REFUSED in self._readiness:
+            return True
+        # Only a response ends isolation. A member that has declared all its peers failed would stay
+        # isolated for as long as it is the only survivor, and so refuse every login.
+        engine = self._host.engine
+        return engine.is_isolated and engine.active > 1
+
+    def _awaits_a_peer(self, mark: int) -> bool:
+        return any(
+            sender.confirmed < mark and sender.patience.standing is not PeerStanding.SKIPPED
+            for sender in self.mesh.senders.values()
+        )
+
+    async def _save(self, deadline: float) -> bool:
+        """Wait for the store, which is the only second copy. Return False if it lacks writes."""
+        save = self.mesh.save
+        if save is None or not self._replica.writes:
+            return True
+        with trio.move_on_at(deadline):
+            return await save()
+        return False

@@ -14,8 +14,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import trio
 
 from trio_gossip._model.events import MemberFailed, MemberJoined
+from trio_gossip._model.members import MemberState
 from trio_gossip._runtime.expiring.key_wait import KeyWait, remark_on_peers
-from trio_gossip._runtime.host import Feature
+from trio_gossip._runtime.expiring.skipping import skip_stalled_peers
+from trio_gossip._runtime.host import Feature, engine_time
 from trio_gossip._runtime.pump import Pump
 from trio_gossip._runtime.readiness import Hold
 from trio_gossip.codec._services import (
@@ -26,12 +28,13 @@ from trio_gossip.codec._services import (
 )
 from trio_gossip.services._expiring.channels import MemberReport, Receiver, Sender, take_batch
 from trio_gossip.services._expiring.intake import Intake
+from trio_gossip.services._expiring.patience import PeerStanding
 from trio_gossip.services._expiring.replica import Changed, Replica
 from trio_gossip.services._state.catch_up import PATIENCE_SECONDS, STALL_SECONDS
 from trio_gossip.services._state.store import ignore
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
 
     from trio_gossip._model.events import MemberEvent
     from trio_gossip._model.members import Member
@@ -69,6 +72,7 @@ class Mesh(Feature):
         progress: Woken when a connection has made progress, or has ended.
         incapable: The active peers that cannot hold the maps, while these are in use.
         is_stored: Returns whether a working store keeps the maps.
+        save: Saves the changes so far and returns whether that worked; None without a store.
     """
 
     capabilities = EXPIRING_CAPABILITY
@@ -90,6 +94,7 @@ class Mesh(Feature):
         self.progress = trio.lowlevel.ParkingLot()
         self.incapable: set[str] = set()
         self.is_stored: Callable[[], bool] = lambda: False
+        self.save: Callable[[], Awaitable[bool]] | None = None
         self._intake = Intake(host.bump)
         self._key_wait = KeyWait(host, readiness, self._intake)
         self._diallers: dict[str, _Dialler] = {}
@@ -101,12 +106,18 @@ class Mesh(Feature):
         """When this member stops waiting for that confirmation."""
         self._sleep = trio.CancelScope()
         """The pause of :meth:`_run`. Cancelling it starts the next step at once."""
+        self._skip_due_at = math.inf
+        """When the next peer may have been awaited for too long."""
         self._planned_expiry_ms = math.inf
         """The replica's next timer, as it was when that pause began."""
 
     def wall_ms(self) -> float:
         """Return the wall time in milliseconds."""
         return 1000.0 * self._wall()
+
+    def running_time(self) -> float:
+        """Return the engine's time, so that no peer is blamed for a pause of this process."""
+        return engine_time(self._host, trio.current_time())
 
     def report(self) -> MemberReport:
         """Return what this member says about itself."""
@@ -145,6 +156,7 @@ class Mesh(Feature):
         self._last_mark += 1
         for sender in self.senders.values():
             sender.mark(self._last_mark)
+        self._skip_stalled()
         return self._last_mark
 
     def offer(self) -> int:
@@ -186,6 +198,7 @@ class Mesh(Feature):
             replica.collect(self.wall_ms())
             self.push()
             self._check_peers()
+            self._skip_stalled()
             self._planned_expiry_ms = replica.due_ms
             until_expiry = (self._planned_expiry_ms - self.wall_ms()) / 1000
             # If an expiry is due already, there were more than one step could handle.
@@ -205,10 +218,17 @@ class Mesh(Feature):
             text = "keys expire at the wrong time, because this host's clock differs from that of"
             remark_on_peers(self._host, "expiring clocks", text, names)
 
+    def _skip_stalled(self) -> None:
+        """Skip the peers that have been awaited for too long, and plan the next such check."""
+        seconds = skip_stalled_peers(self._host, self.senders.values(), self.running_time())
+        # Without a least pause, a rounding error could repeat the check at the same instant.
+        self._skip_due_at = trio.current_time() + max(seconds, STEP_SECONDS)
+        self._sleep.deadline = min(self._sleep.deadline, self._skip_due_at)
+
     def advance(self) -> None:
         """Start the next comparison, and end the wait for the keys if they have arrived."""
         now = trio.current_time()
-        deadline = self._intake.advance(now)
+        deadline = min(self._intake.advance(now), self._skip_due_at)
         if self._key_wait.is_waiting:
             deadline = min(deadline, now + STALL_SECONDS)  # no event tells that a peer is silent
             self._key_wait.check(self.senders, now)
@@ -266,6 +286,11 @@ class Mesh(Feature):
         if self._is_started and not self._host.engine.is_isolated:
             self._fall_behind()
 
+    def missed_writes(self) -> None:
+        """Fetch what was written while no flush waited for this member."""
+        if self._is_started:
+            self._fall_behind()
+
     def wake(self) -> None:
         """Wake the waiting calls."""
         self.progress.unpark_all()
@@ -305,12 +330,11 @@ class Mesh(Feature):
         """Close the connections to and from a peer."""
         self._diallers.pop(name).scope.cancel()
         self.senders.pop(name).close()
-        if receiver := self._intake.receivers.pop(name, None):
-            receiver.close()
-        self._intake.doubt()  # its last writes may have reached only some members
+        member = self._host.engine.member(name)
+        self._intake.lose(name, has_left=member is not None and member.state is MemberState.LEFT)
 
     def _new_sender(self, name: str) -> Sender:
-        sender = Sender(self, name)
+        sender = Sender(self, name, previous=self.senders.get(name))
         self.senders[name] = sender
         sender.mark(self._last_mark)  # a flush that is under way waits for this connection too
         return sender
@@ -329,9 +353,11 @@ class Mesh(Feature):
                     await pump.dial(host, member, EXPIRING_SERVICE, ignore, seconds=seconds)
                 if scope.cancel_called:  # the name may belong to a new process by now
                     return
-                was_accepted = sender.acked >= 0
-                pause = first_pause if was_accepted else min(2 * pause, longest_pause)
+                pause = first_pause if sender.is_accepted else min(2 * pause, longest_pause)
+                was_settled = sender.patience.standing is PeerStanding.SETTLED
                 sender = self._new_sender(member.name)
+                if was_settled:  # a wait for this peer has just begun, and needs its timer
+                    self._sleep.cancel()
                 await trio.sleep(pause)
 
     async def serve(self, source: str, stream: trio.abc.Stream) -> None:
@@ -340,12 +366,9 @@ class Mesh(Feature):
             self._fall_behind()  # the stream has arrived before the news that this peer has keys
         self.start()
 
-        receivers = self._intake.receivers
         receiver = Receiver(self, source)
-        if source in receivers:  # the peer has given up its earlier connection
-            receivers[source].close()
+        self._intake.add(receiver)
         pump = Pump(receiver)
-        receivers[source] = receiver
         receiver.on_close = pump.scope.cancel  # the pump is made from the receiver
         receiver.acknowledge()
         self.advance()
@@ -355,6 +378,5 @@ class Mesh(Feature):
         receiver.close()
         if receiver.is_comparing:
             self._host.bump("expiring_comparison_failed")
-        if receivers.get(source) is receiver:  # a newer connection may have taken its place
-            del receivers[source]
+        self._intake.remove(receiver, is_active=source in self._diallers)
         self.advance()

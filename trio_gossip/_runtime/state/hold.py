@@ -60,9 +60,14 @@ class StateHold(Feature):
 
     def contact_changed(self) -> None:
         """Fetch what was written while this member was isolated."""
+        if not self._host.engine.is_isolated:  # this is also called when contact is lost
+            self.missed_writes()
+
+    def missed_writes(self) -> None:
+        """Count as behind until a peer has shown that this member has the state."""
         host = self._host
         engine = self._host.engine
-        # Only the native wire format has state. This is also called when contact is lost.
-        if host.config.wire == "native" and not (engine.is_isolated or engine.is_leaving):
+        has_state = host.config.wire == "native"
+        if has_state and not engine.is_leaving:
             with suppress(LocalProtocolError):  # too many commands are in progress
                 host.submit(engine.call_service, STATE_SERVICE, StateDoubt())

@@ -29,4 +29,5 @@ def add_expiring_keys(mesh: Mesh, keeper: Keeper) -> None:
     replica.kept = partial(keeper.backlog.put, EXPIRING)
     replica.dropped = partial(keeper.backlog.remove, EXPIRING)
     mesh.is_stored = lambda: keeper.trouble is None
+    mesh.save = keeper.save
     keeper.add(Table(EXPIRING, max, load, replica.dump))

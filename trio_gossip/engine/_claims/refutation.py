@@ -84,13 +84,14 @@ class Refutation:
             self._send_claims(accusers, besides=origin.address)
 
     def declared_failed(self, claim: Dead) -> None:
-        """Log that this member was declared failed.
+        """Record and log that this member was declared failed.
 
         If the message recurs, the advertised address is probably wrong.
         """
         context = self._context
         # A dead message from our own name is the leave of an earlier process.
         if not context.leaving and claim.accuser != context.name:
+            context.guard.declared_failed(context.now)
             reason = f"no answer from {context.me.member.address}"
             if context.now < context.guard.hold:
                 reason = f"this process stood still for {context.guard.stall:.1f} s"

@@ -39,6 +39,7 @@ class LocalFaultGuard:
     Attributes:
         hold: Engine time before which no member is declared failed.
         stall: Length in seconds of the last stall above ``STALL_SECONDS``.
+        absences: Number of pauses of this process for which it was declared failed.
         isolated_since: Engine time at which the current run of unanswered probe rounds started.
     """
 
@@ -46,8 +47,12 @@ class LocalFaultGuard:
         "_changed",
         "_hold_max",
         "_limit",
+        "_long_pause",
+        "_news_seconds",
+        "_news_until",
         "_patience",
         "_silent_rounds",
+        "absences",
         "hold",
         "isolated_since",
         "stall",
@@ -58,6 +63,13 @@ class LocalFaultGuard:
         self._hold_max = config.stall_hold
         self._patience = config.max_factor * config.floor_silent
         self._silent_rounds = 0
+        # No silence below floor_silent is a failure. But a pause is measured only from the first
+        # deadline that it misses, so it may seem shorter than it was.
+        self._long_pause = config.floor_silent / 2
+        self._news_seconds = config.floor_stalled
+        self._news_until = -math.inf
+        """Engine time until which a dead claim about this member is put down to its last pause."""
+        self.absences = 0
         self.hold = -math.inf
         self.stall = 0.0
         self._changed = changed
@@ -69,6 +81,18 @@ class LocalFaultGuard:
             wait = min(max(seconds, HOLD_MIN), self._hold_max)
             self.hold = max(self.hold, now + wait)
             self.stall = seconds
+        if seconds >= self._long_pause:
+            self._news_until = now + self._news_seconds
+
+    def declared_failed(self, now: float) -> None:
+        """Record a dead claim about this member, which is an absence if it follows a long pause.
+
+        Without a pause, the claim comes from the other side of a partition. Each side has declared
+        the other failed, and neither has more reason to doubt its data.
+        """
+        if now < self._news_until:
+            self._news_until = -math.inf  # many peers repeat the claim
+            self.absences += 1
 
     def silent(self, now: float) -> None:
         """Record a probe round in which neither the target nor any intermediary responded."""

@@ -15,6 +15,7 @@ from struct import Struct
 from typing import TYPE_CHECKING, Final, Protocol
 
 from trio_gossip.codec import DecodeError
+from trio_gossip.services._expiring.patience import Patience
 from trio_gossip.services._expiring.replica import BUCKETS
 from trio_gossip.services._expiring.rows import writer_of
 from trio_gossip.services._topics.wire import BATCH_BYTES, TopicChannel, pack_batch, unpack_batch
@@ -33,6 +34,11 @@ DONE: Final = 5  # from the sender: ends the comparison
 MARK: Final = 6  # from the sender: asks for an acknowledgement
 ACK: Final = 7  # from the receiver: acknowledges a mark, or accepts the connection
 OFFER: Final = 8  # from the sender: asks for a comparison
+
+HELD_BYTES_MAX: Final = 4 * 1024 * 1024
+"""Maximum bytes of writes to expiring maps that are held for a peer that has not accepted its
+connection yet. Beyond it, the peer gets them in its first comparison, and a flush waits for that.
+"""
 
 _SUMS: Final = Struct(f">{BUCKETS}Q")
 
@@ -68,6 +74,10 @@ class Local(Protocol):
         """Return the wall time in milliseconds."""
         ...
 
+    def running_time(self) -> float:
+        """Return the time in seconds, on a clock that stands still while this process does."""
+        ...
+
     def report(self) -> MemberReport:
         """Return what the member says about itself."""
         ...
@@ -89,6 +99,39 @@ def take_batch(rows: Iterator[bytes]) -> bytes:
         batch.append(row)
         size += len(row)
     return pack_batch(batch) if batch else b""
+
+
+class HeldWrites:
+    """The writes for a new peer that has not accepted a connection yet.
+
+    Attributes:
+        is_complete: Whether every write since the peer became known is held here, or was sent on
+            the present connection. Only then does an early mark prove anything.
+    """
+
+    def __init__(self) -> None:
+        self.is_complete = True
+        self._batches: list[bytes] = []
+        self._size = 0
+
+    def add(self, batch: bytes) -> None:
+        """Hold a batch, unless there is no room or an earlier one is missing."""
+        self._size += len(batch)
+        if self._size > HELD_BYTES_MAX:
+            self.give_up()
+        if self.is_complete:
+            self._batches.append(batch)
+
+    def take(self) -> list[bytes]:
+        """Remove and return the batches."""
+        batches = self._batches
+        self._batches = []
+        return batches
+
+    def give_up(self) -> None:
+        """Leave all writes that the peer lacks to a comparison."""
+        self.is_complete = False
+        self._batches.clear()
 
 
 class _End(TopicChannel):
@@ -114,23 +157,35 @@ class _End(TopicChannel):
         self.queue(kind, number, int(self._local.wall_ms()), body)
         self.wake()
 
-    def _on_report(self, peer_wall_ms: int, body: bytes) -> None:
+    def _read_report(self, peer_wall_ms: int, body: bytes) -> None:
         self.report = MemberReport(int.from_bytes(body[:1]))
         self.is_skewed = abs(peer_wall_ms - self._local.wall_ms()) > self._local.replica.skew_ms
-        self._local.advance()
 
 
 class Sender(_End):
     """The end that has dialled.
 
+    A mark usually waits for the first comparison, because the peer may lack earlier rows until
+    then. That takes seconds with a *newcomer*, which fetches all keys. But a newcomer serves nobody
+    meanwhile, so it is enough that it has the new writes. It gets an *early* mark, which it
+    acknowledges at once.
+
+    Args:
+        local: The local member.
+        peer: The name of the member at the other end.
+        previous: The last connection to the same process, if there was one.
+
     Attributes:
-        acked: The highest mark that the peer has acknowledged. It is -1 until the peer accepts the
-            connection, which it does by acknowledging 0.
+        acked: The highest mark at which the peer had all earlier rows. It is -1 until the peer
+            accepts the connection, which it does by acknowledging 0.
+        confirmed: The highest mark for which a flush need not wait. Early marks count too.
+        patience: Whether and since when the peer is awaited.
     """
 
-    def __init__(self, local: Local, peer: str) -> None:
+    def __init__(self, local: Local, peer: str, previous: Sender | None = None) -> None:
         super().__init__(local, peer)
         self.acked = -1
+        self.confirmed = -1
         self._latest_mark = 0
         self._phase = ComparisonPhase.DUE
         """The phase of the first comparison, or of the one that :meth:`offer` has asked for. Marks
@@ -139,12 +194,29 @@ class Sender(_End):
         self._unsent_rows: Iterator[bytes] = iter(())
         """The rest of the running comparison."""
         self._report_at_start = MemberReport.BEHIND
+        self._early_marks = 0
+        """The number of early marks that the peer has yet to acknowledge."""
+        self._held = HeldWrites()
+        self.patience = Patience(local.running_time())
+        if previous is not None:
+            self.patience = previous.patience
+            self.patience.expect(local.running_time())
+            self._held = previous._held
+            if previous.is_accepted:  # writes may have been lost with that connection
+                self._held.give_up()
+
+    @property
+    def is_accepted(self) -> bool:
+        """Return whether the peer has accepted this connection."""
+        return self.acked >= 0
 
     def push(self, batch: bytes) -> None:
-        """Send writes, once the peer has accepted. The first comparison covers earlier ones."""
-        if self.acked >= 0:
+        """Send writes, or hold them until the peer has accepted."""
+        if self.acked >= 0:  # `is_accepted`, without a call for each write and peer
             self.queue(WRITES, 0, 0, batch)
             self.wake()
+        else:
+            self._held.add(batch)
 
     def offer(self) -> None:
         """Ask for a new comparison, so that later marks cover the rows of other writers too."""
@@ -156,18 +228,59 @@ class Sender(_End):
     def mark(self, number: int) -> None:
         """Have the peer acknowledge ``number`` once it has all that was written so far."""
         self._latest_mark = number
+        if self.confirmed < number:
+            self.patience.expect(self._local.running_time())
         if self._phase is ComparisonPhase.DONE:
             self._send(MARK, number)
+        elif self.confirmed < number and self._may_mark_early():
+            self._early_marks += 1
+            self._send(MARK, number)
+
+    def _may_mark_early(self) -> bool:
+        """Return whether the peer seems to be a newcomer, and has been sent each new write."""
+        return self.is_accepted and self._held.is_complete and MemberReport.BEHIND in self.report
 
     def on_record(self, kind: int, number: int, stamp: int, body: bytes) -> None:
         """Handle a message of the receiver."""
         if kind == ACK:
-            self.acked = number
-            self._on_report(stamp, body)
+            self._read_report(stamp, body)
+            if self.is_accepted:
+                self._on_acknowledged(number)
+            else:
+                self._on_accepted()
+            self._local.advance()
         elif kind == COMPARE:
             self._start_comparison(body, cut_ms=stamp)
         elif kind == NEXT:
             self._send_chunk()
+
+    def _on_accepted(self) -> None:
+        self.acked = 0
+        self.confirmed = 0
+        for batch in self._held.take():
+            self.push(batch)
+        if self._latest_mark == 0:
+            self.patience.settle()
+        else:
+            self.patience.accepted(self._local.running_time())
+            self.mark(self._latest_mark)
+
+    def _on_acknowledged(self, number: int) -> None:
+        # Acknowledgements arrive in the order of the marks, and all early marks come first.
+        if self._early_marks:
+            self._early_marks -= 1
+            if MemberReport.BEHIND not in self.report:
+                return  # it may be serving already, so it has to complete the comparison
+        else:
+            self.acked = number
+        self.confirmed = number
+        self._record_progress()
+
+    def _record_progress(self) -> None:
+        if self.confirmed >= self._latest_mark:
+            self.patience.settle()
+        else:
+            self.patience.renew(self._local.running_time())
 
     def _start_comparison(self, packed_sums: bytes, cut_ms: int) -> None:
         if len(packed_sums) != _SUMS.size:
@@ -185,11 +298,14 @@ class Sender(_End):
         if batch := take_batch(self._unsent_rows):
             self._send(CHUNK, 0, batch)
             self.chunks += 1
+            self._record_progress()
             self._local.advance()
             return
         self._send(DONE, 0, bytes([self._report_at_start]))
         if self._phase is ComparisonPhase.RUNNING:  # after an offer, marks wait for the next one
             self._phase = ComparisonPhase.DONE
+            # No early mark may follow an ordinary one, or their acknowledgements would be confused.
+            self._held.give_up()
             self.mark(self._latest_mark)
 
 
@@ -198,11 +314,13 @@ class Receiver(_End):
 
     Attributes:
         phase: The state of the latest comparison. A new connection needs one.
+        has_handed_over: Whether the peer is leaving, and has sent all its rows since it began to.
     """
 
     def __init__(self, local: Local, peer: str) -> None:
         super().__init__(local, peer)
         self.phase = ComparisonPhase.DUE
+        self.has_handed_over = False
         # Comparisons are numbered from 1.
         self._last_started = 0
         self._last_completed = 0
@@ -251,8 +369,12 @@ class Receiver(_End):
             else:  # a doubt has come up since it began
                 self.phase = ComparisonPhase.DUE
             self._last_completed = self._last_started
-            self._on_report(stamp, body)
+            self._read_report(stamp, body)
+            is_current = self.phase is ComparisonPhase.DONE
+            self.has_handed_over = is_current and MemberReport.LEAVING in self.report
+            self._local.advance()
         elif kind == OFFER:
+            self.has_handed_over = False  # the peer has more to hand over
             self.doubt()
             self._local.advance()
         elif kind == MARK:

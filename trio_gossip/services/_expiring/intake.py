@@ -27,11 +27,40 @@ class Intake:
     def __init__(self, bump: Callable[[str], None]) -> None:
         self.bump = bump
         self.receivers: dict[str, Receiver] = {}
+        self._handed_over: set[str] = set()
+        """The peers whose connections have ended after a hand-over, and whose leave is expected."""
         self._current: Receiver | None = None
         """The connection whose comparison was started last."""
         self._seen_chunks = 0
         self._progress_at = -math.inf
         """When that comparison began, or was last seen to have received a chunk."""
+
+    def add(self, receiver: Receiver) -> None:
+        """Register a connection. It replaces an earlier one, which its peer has given up."""
+        if (earlier := self.receivers.get(receiver.peer)) is not None:
+            earlier.close()
+        self.receivers[receiver.peer] = receiver
+
+    def remove(self, receiver: Receiver, *, is_active: bool) -> None:
+        """Forget a connection that has ended. ``is_active`` says if its peer is still a member."""
+        if self.receivers.get(receiver.peer) is not receiver:  # a newer one has taken its place
+            return
+        del self.receivers[receiver.peer]
+        # The end of a connection may arrive before the news of the leave.
+        if receiver.has_handed_over and is_active:
+            self._handed_over.add(receiver.peer)
+
+    def lose(self, peer: str, *, has_left: bool) -> None:
+        """Close the connection of a process that has gone, and doubt what it may have left open."""
+        has_handed_over = peer in self._handed_over
+        self._handed_over.discard(peer)
+        if (receiver := self.receivers.pop(peer, None)) is not None:
+            has_handed_over = receiver.has_handed_over
+            receiver.close()
+        # Otherwise its last writes may have reached only some members. Doubting after every leave
+        # would make each member compare with each other.
+        if not (has_left and has_handed_over):
+            self.doubt()
 
     def doubt(self) -> None:
         """Compare with all peers again."""

@@ -1,0 +1,90 @@
+"""What the members do when one was paused, was on the other side of a partition, or has gone."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+
+from tests.runtime.expiring.test_flush import keys, write
+
+
+def record_readiness(member, observe=lambda: None):
+    """Return a list that gets the readiness, and an observation, at each change of the former."""
+    seen = []
+
+    def record():
+        if member.is_ready != (seen[-1][0] if seen else True):
+            seen.append((member.is_ready, observe()))
+
+    member._driver.readiness.listeners.append(record)
+    return seen
+
+
+@pytest.mark.parametrize("seconds", [20, pytest.param(400, marks=pytest.mark.long)])
+async def test_a_member_that_failed_in_a_pause_is_unready_until_it_has_caught_up(
+    gossip_network, seconds
+):
+    async with gossip_network.clusters("a", "b", "c") as (a, b, c):
+        await write(a, "earlier")
+        away = record_readiness(c, lambda: (keys(c).get("token"), c.shared.get("flag")))
+        others = [record_readiness(a), record_readiness(b)]
+        with gossip_network.pause("c"):
+            await trio.sleep(seconds)
+            a.shared.set("flag", b"on")
+            assert await write(a, "token") == ()
+        await trio.sleep(15)
+        assert [is_ready for is_ready, _ in away] == [False, True]
+        assert away[-1] == (True, (b"v", b"on"))
+        assert others == [[], []]
+
+
+async def test_a_pause_without_a_failure_leaves_a_member_ready(gossip_network):
+    async with gossip_network.clusters("a", "b", "c") as (a, _, c):
+        await write(a, "earlier")
+        seen = record_readiness(c)
+        with gossip_network.pause("c"):
+            await trio.sleep(6)
+        await trio.sleep(5)
+        assert seen == []
+
+
+@pytest.mark.long
+async def test_both_sides_of_a_partition_stay_ready_also_while_it_heals(gossip_network):
+    async with gossip_network.clusters("a", "b", "c", "d") as members:
+        a, _, c, _ = members
+        await write(a, "earlier")
+        with gossip_network.pause("c"):  # an old pause must not explain the later failure
+            await trio.sleep(5)
+        await trio.sleep(15)
+        seen = [record_readiness(member) for member in members]
+        with gossip_network.partition({"a", "b"}, {"c", "d"}):
+            await trio.sleep(30)
+            assert await write(a, "token") == ()
+        await trio.sleep(60)
+        assert keys(c).get("token") == b"v"
+        assert seen == [[], [], [], []]
+
+
+def comparisons(member):
+    return member.statistics().engine.counters.get("expiring_comparisons", 0)
+
+
+@pytest.mark.parametrize("ttl", [3600, pytest.param(1, marks=pytest.mark.long)])
+@pytest.mark.parametrize("end", ["leave", "crash"])
+async def test_a_leave_costs_few_comparisons_and_a_crash_one_with_each_peer(
+    gossip_network, end, ttl
+):
+    async with gossip_network.clusters(*"abcdefg") as (a, *others):
+        a.expiring("keys", ttl=ttl).set("k", b"v")
+        await trio.sleep(70 if ttl == 1 else 2)  # by then, no member has a record of a short ttl
+        before = [comparisons(member) for member in others]
+        if end == "leave":
+            await a.leave()
+        else:
+            await gossip_network.crash("a")
+        await trio.sleep(5)
+        costs = [comparisons(member) - count for member, count in zip(others, before, strict=True)]
+        if end == "leave":
+            assert max(costs) <= 3
+        else:
+            assert min(costs) >= len(others) - 1
