@@ -10,6 +10,7 @@ from tests.services.serf.test_service import message
 from trio_gossip import KeyChangeError, LocalProtocolError
 from trio_gossip.services._keys.service import KeyCommand
 from trio_gossip.services._keys.wire import KeyOperation
+from trio_gossip.services._serf import queries
 from trio_gossip.services._serf.keys import SerfKeys
 from trio_gossip_transports import Key, Keyring
 from trio_gossip_transports._keyring.store import KeyringStore
@@ -115,6 +116,26 @@ def test_all_members_change_their_keys(world):
     assert [ring.list() for ring in world.rings.values()] == [(NEW,)] * 4
     report, _ = world.call(LIST)
     assert {response.primary for response in report.answers.values()} == {NEW.id.hex()}
+
+
+def test_a_lone_member_changes_its_keys(world):
+    for name in NAMES[1:]:
+        del world.services[name]
+    changes = ((INSTALL, NEW.secret), (USE, NEW.id), (REMOVE, OLD.id))
+    for token, (operation, key) in enumerate(changes):
+        world.keys[NAMES[0]].call(KeyCommand(operation, key), token)
+        _, error = world.results[token]
+        assert error is None
+    assert world.rings[NAMES[0]].list() == (NEW,)
+
+
+def test_a_key_change_whose_listing_cannot_be_sent_does_not_block_the_next(world, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(queries, "QUERIES_MAX", 0)
+        with pytest.raises(LocalProtocolError, match="pending"):
+            world.call(INSTALL, NEW.secret)
+    _, error = world.call(INSTALL, NEW.secret)
+    assert error is None
 
 
 def test_use_is_refused_if_one_member_lacks_the_key(world):

@@ -156,8 +156,13 @@ class SerfKeys(Service):
             raise LocalProtocolError("this member is already changing the keys")
         assert self._store is not None, "a member with a secret has a store"
         key_id = self._store.identify(secret)
-        self._ask(KeyOperation.LIST, b"", partial(self._checked, token, operation, secret, key_id))
-        self._changing = token
+        on_listed = partial(self._checked, token, operation, secret, key_id)
+        self._changing = token  # first, because a lone member's listing ends within `_ask`
+        try:
+            self._ask(KeyOperation.LIST, b"", on_listed)
+        except LocalProtocolError:
+            self._changing = None
+            raise
 
     def abandon(self, token: int) -> None:
         """Cancel a change if the members' keys are still being listed."""
