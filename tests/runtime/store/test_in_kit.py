@@ -218,6 +218,21 @@ async def test_a_failing_store_is_reported_and_catches_up_afterwards(
         assert len(shown(await gossip_network.restart("a"))) == 2
 
 
+async def test_a_failure_without_a_message_is_reported_by_its_type(gossip_network, monkeypatch):
+    def connect(**_):
+        raise MemoryError
+
+    file = share_file(gossip_network, "a")
+    async with gossip_network.clusters("a", store=STORE) as (a,):
+        monkeypatch.setattr(file, "connect", connect)
+        a.shared.set("key", b"1")
+        await trio.sleep(1)
+        kind, text = a.trouble()
+        assert kind == "not saving"
+        assert f"{STORE}: MemoryError; changes are kept" in text
+        monkeypatch.undo()
+
+
 async def test_the_last_member_warns_if_its_store_fails(gossip_network, caplog):
     file = share_file(gossip_network, "a")
     async with gossip_network.clusters("a", store=STORE) as (a,):

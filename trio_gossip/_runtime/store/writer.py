@@ -138,7 +138,9 @@ class Writer:
 
 
 def describe_failure(error: Exception) -> str:
-    """Return the cause of a failed step, for a message."""
+    """Return the cause of a failed step, for a message. It is never empty."""
+    if not str(error):  # as with MemoryError
+        return type(error).__name__
     if isinstance(error, UnusableError | DeniedError | LockedError | sqlite3.Error):
         return str(error)
     return describe_os_error(error)
