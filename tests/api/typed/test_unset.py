@@ -19,6 +19,7 @@ from pydantic import (
     Field,
     RootModel,
     create_model,
+    field_serializer,
     model_validator,
 )
 from typing_extensions import TypedDict
@@ -263,6 +264,41 @@ def test_the_receiver_may_rename_a_field(rename, names):
     receiver, _, unwrap = nest(names, RENAMES[rename])
     got = [unwrap(cross(sender, receiver, wrap(change))) for change in CHANGES]
     assert [applied(change) for change in got] == RENAMED
+
+
+class WithOldName(BaseModel):
+    title: str | None = None
+    name: str | None = None
+    stock: int | None = None
+
+    def copy_title(self):
+        if "title" in self.model_fields_set:
+            self.name = self.title
+        return self
+
+
+class CopiedByValidator(WithOldName):
+    copy_afterwards = model_validator(mode="after")(WithOldName.copy_title)
+
+
+class CopiedByHook(WithOldName):
+    def model_post_init(self, _context):
+        self.copy_title()
+
+
+@pytest.mark.parametrize("receiver", [CopiedByValidator, CopiedByHook])
+def test_the_receiver_may_copy_a_field_to_its_new_name_after_validation(receiver):
+    got = [applied(cross(Change, receiver, change)) for change in CHANGES]
+    assert got == [{"stock": 4}, {"title": None, "name": None, "stock": 5}]
+
+
+def test_a_rename_works_although_the_receiver_could_not_send_the_value():
+    class New(RENAMES["alias"]):
+        @field_serializer("name")
+        def shout(self, name):
+            return name.upper()
+
+    assert cross(Change, New, Change(stock=4)).model_fields_set == {"stock"}
 
 
 def test_the_receiver_may_rename_or_flatten_the_field_around_a_model():

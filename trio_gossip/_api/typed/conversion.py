@@ -179,12 +179,20 @@ class Codec:
         reshaping = self.library.reshaping
         if not (reshaping.has_sets or reshaping.may_move or reshaping.may_rename):
             return
+        # Equal JSON says nothing about a set, to which no marks have been applied.
+        if not reshaping.has_sets and self._is_as_sent(value, body):
+            return
         # A validator may refuse the sparse value. Then the marks are all that there is to go by.
         with suppress(Exception):
-            is_as_sent = not reshaping.has_sets and body.startswith(self.dump_unchecked(value))
-            if not is_as_sent:
-                sparse = self._load_json(without_unset(body, marks, keep=reshaping.needed))
-                copy_unset(sparse, value, reshaping)
+            sparse = self._load_json(without_unset(body, marks, keep=reshaping.needed))
+            copy_unset(sparse, value, reshaping)
+
+    def _is_as_sent(self, value: object, body: bytes) -> bool:
+        """Return whether a value encodes to the JSON that it was read from."""
+        try:
+            return body.startswith(self.dump_unchecked(value))
+        except Exception:  # a value that is only received need not be fit for sending
+            return False
 
     def _find_drift(self, read: object, data: bytes) -> str:
         """Describe how reading would change a value that has been read and normalized once."""

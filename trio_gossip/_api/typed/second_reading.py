@@ -25,8 +25,6 @@ from trio_gossip._api.typed.unset import LEAVES
 
 _CONTAINERS: Final = ("list", "tuple", "deque", "dict", "ordered-dict", "generator")
 _RECORDS: Final = ("model-fields", "dataclass-args", "typed-dict", "definition-ref")
-_SEE_INPUT: Final = frozenset(["function-before", "function-wrap"])
-"""The types of the validators that get the JSON's keys, and so can rename them."""
 
 _KEY_CHANGES: Final = frozenset(["function", "strip_whitespace", "to_lower", "to_upper"])
 """The settings with which the schema of a dict's keys changes them."""
@@ -55,11 +53,12 @@ def find_reshaping(schemas: list[Any]) -> Reshaping:
     found = Reshaping()
     fields: list[tuple[str, Any]] = []
     discriminators: set[str] = set()
-    for node, validators in schema_nodes(schemas):
+    for node, has_validator in schema_nodes(schemas):
         kind = node["type"]
-        if kind in _CONTAINERS and validators:
+        if kind in _CONTAINERS and has_validator:
             found.may_move = True
-        if kind in _RECORDS and validators & _SEE_INPUT:
+        # Even a validator that runs afterwards can rename, by copying one field to another.
+        if kind in _RECORDS and has_validator:
             found.may_rename = True
         if _KEY_CHANGES.intersection(node.get("keys_schema", ())):
             found.may_rename = True

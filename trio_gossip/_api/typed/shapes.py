@@ -86,33 +86,29 @@ def is_table(kind: object) -> bool:
     return bool(getattr(kind, "model_config", {}).get("table"))
 
 
-def schema_nodes(schema: object) -> list[tuple[dict[str, Any], frozenset[str]]]:
-    """Return each node of a pydantic core schema, with the types of the validators around it."""
-    found: list[tuple[dict[str, Any], frozenset[str]]] = []
-    pending: list[tuple[Any, frozenset[str]]] = [(schema, frozenset())]
-    for part, validators in pending:  # the loop extends the list
+def schema_nodes(schema: object) -> list[tuple[dict[str, Any], bool]]:
+    """Return each node of a pydantic core schema, and whether a validator is around it."""
+    found: list[tuple[dict[str, Any], bool]] = []
+    pending: list[tuple[Any, bool]] = [(schema, False)]
+    for part, has_validator in pending:  # the loop extends the list
         if part.__class__ in (list, tuple):
-            pending += [(child, validators) for child in part]
+            pending += [(child, has_validator) for child in part]
         elif part.__class__ is dict:
             name = part.get("type")
-            around_children = validators
+            children_have_validator = has_validator
             if isinstance(name, str):  # in a dict of fields, "type" may be a field's name
-                found.append((part, validators))
-                around_children = validators | _validators_of(part)
+                found.append((part, has_validator))
+                children_have_validator = has_validator or _is_validator(part)
             # A default's own value is the program's data, and not a schema.
             children = [part.get("schema")] if name == "default" else part.values()
-            pending += [(child, around_children) for child in children]
+            pending += [(child, children_have_validator) for child in children]
     return found
 
 
-def _validators_of(node: dict[str, Any]) -> set[str]:
-    """Return the types of the validators that a node is, or that its class's hooks work as."""
-    found = _VALIDATORS & {node["type"]}
-    if node.get("custom_init"):
-        found.add("function-before")
-    if node.get("post_init"):
-        found.add("function-after")
-    return found
+def _is_validator(node: dict[str, Any]) -> bool:
+    """Return whether a node is a validator, or a class with a hook that works as one."""
+    has_hook = bool(node.get("custom_init") or node.get("post_init"))
+    return has_hook or node["type"] in _VALIDATORS
 
 
 def schema_types(schema: object) -> list[str]:
