@@ -178,6 +178,21 @@ asyncio.run(main())
 """,
         "caught",
     ),
+    "sentry with a task that gathers jobs": (
+        SENTRY
+        + """
+async def offer(cluster):
+    await asyncio.gather(cluster.run_every("job", 0.01, begun.set, tag="is=b"))
+async def main():
+    start_sentry(AsyncioIntegration())
+    async with open_member(**arguments) as cluster:
+        task = asyncio.create_task(offer(cluster))
+        await asyncio.to_thread(begun.wait)
+    await asyncio.wait([task])
+asyncio.run(main())
+""",
+        "",
+    ),
 }
 """The code and the output of each program."""
 

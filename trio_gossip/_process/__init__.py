@@ -33,7 +33,7 @@ manual, and does without a private name that is missing. The promises are in
 ``quiet_end``
     * ``Thread._invoke_excepthook``: a thread that offers a job ends with its member, without a
       traceback (``job_rules.rst``).
-    * An error filter in Sentry's scope: the end of such a thread or task is not reported.
+    * An error filter in Sentry's global scope: the end of such a thread or task is not reported.
 ``recancel``
     * A weak reference to the cancellation, and ``_asyncio_future_blocking``: a function that
       swallows its cancellation is cancelled again (``job_rules.rst``).

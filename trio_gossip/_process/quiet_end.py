@@ -9,6 +9,9 @@ from typing import Any
 
 from trio_gossip._model.errors import ClusterStoppedError
 
+_filtered_scopes: set[object] = set()
+"""Sentry's one global scope, once it has the filter. Sentry would keep each further copy of it."""
+
 
 class _OfferEndedError(ClusterStoppedError):
     """The end of an offer in a thread.
@@ -43,14 +46,19 @@ def end_of_thread(error: ClusterStoppedError) -> ClusterStoppedError:
 
 
 def _hide_from_sentry() -> None:
-    """Filter the end of an offer in Sentry's scope of this task or thread.
+    """Filter the end of an offer in Sentry's global scope.
 
     Sentry reports any :exc:`Exception` that ends a task or thread. The error has to be one, so that
-    ``except ClusterStoppedError`` catches it.
+    ``except ClusterStoppedError`` catches it. It also ends any task that awaits the offer, so a
+    filter in the scope of the offering task would not do.
     """
-    get_scope = getattr(sys.modules.get("sentry_sdk"), "get_isolation_scope", None)
-    if get_scope is not None:
-        get_scope().add_error_processor(_drop_event, _OfferEndedError)
+    get_scope = getattr(sys.modules.get("sentry_sdk"), "get_global_scope", None)
+    if get_scope is None:
+        return
+    scope = get_scope()
+    if scope not in _filtered_scopes:
+        _filtered_scopes.add(scope)
+        scope.add_error_processor(_drop_event, _OfferEndedError)
 
 
 def _drop_event(_event: object, _exc_info: object) -> None:
