@@ -1,8 +1,9 @@
 """The limit of open files, which a large cluster would otherwise exhaust.
 
-A member needs up to four sockets for each peer, and the usual soft limit is 1,024 files. Go and
-Node.js raise that limit at startup. Here it is raised only on demand, because child processes
-inherit it, and a program that uses ``select`` depends on it.
+A member needs up to eight sockets for each peer: one in each direction for calls, reliable
+messages, topics and expiring maps. The usual soft limit is 1,024 files. Go and Node.js raise that
+limit at startup. Here it is raised only on demand, because child processes inherit it, and a
+program that uses ``select`` depends on it.
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ def keep_files_available(descriptor: int) -> None:
                 return
         if descriptor >= WARNING_SHARE * soft and _throttle.admits("files", time.monotonic()):
             _logger.warning(
-                "this process has %d of at most %d files open, and a member needs up to four for"
+                "this process has %d of at most %d files open, and a member needs up to eight for"
                 " each peer: raise the hard limit (ulimit -Hn, or LimitNOFILE with systemd)",
                 descriptor + 1,
                 soft,
