@@ -16,6 +16,8 @@ from trio_gossip.codec._services import FEATURES_SHIFT, RELEASES, release_of
         (0xF0, 1, "0.4"),
         (0x1F0, 1, "0.5"),
         (0x1DF0, 1, "0.6"),
+        (0xBDF0, 1, "0.7"),
+        (0x1BDF0, 1, "0.8"),
         (RELEASES[0][1] << 1, 1, f"after {RELEASES[0][0]}"),
     ],
 )

@@ -1,4 +1,4 @@
-"""Calls between real processes of this version and of one without flow control."""
+"""Calls between real processes of this version and of older ones."""
 
 import json
 import os
@@ -14,23 +14,30 @@ from tests.project.mixed import PATIENCE, ROOT, unpack
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
 OLD = "c5995c5"
+"""A version without flow control."""
+RELEASE_0_7 = "731bfc7"
 PROGRAM = Path(__file__).with_name("calling.py")
+OWNING = Path(__file__).with_name("owning.py")
 
 
 @pytest.fixture(scope="module")
 def versions(tmp_path_factory):
-    return {"old": unpack(OLD, tmp_path_factory.mktemp("old")), "new": ROOT}
+    return {
+        "old": unpack(OLD, tmp_path_factory.mktemp("old")),
+        "0.7": unpack(RELEASE_0_7, tmp_path_factory.mktemp("released")),
+        "new": ROOT,
+    }
 
 
 @pytest.fixture
 def start(versions):
     addresses = []
 
-    def start(name, version):
+    def start(name, version, program=PROGRAM):
         code = versions[version]
         process = stack.enter_context(
             subprocess.Popen(
-                [sys.executable, PROGRAM, name, *addresses[:1]],
+                [sys.executable, program, name, *addresses[:1]],
                 env={**os.environ, "PYTHONPATH": f"{code}{os.pathsep}{code / 'transports'}"},
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
@@ -78,6 +85,26 @@ def test_an_old_caller_fails_over_while_a_member_drains(start):
     assert leaving.wait(PATIENCE) == 0
     results = result(caller)
     assert results.pop("worker1", 0) + results.pop("worker2") == 500
+
+
+def command(process, *arguments):
+    send(process, *arguments)
+    return result(process)
+
+
+@pytest.mark.parametrize(
+    ("calling", "owning", "expected"),
+    [("0.7", "new", "owner"), ("new", "0.7", "owner"), ("new", "new", "caller")],
+)
+def test_an_owner_that_is_catching_up_is_passed_over_only_if_both_sides_are_upgraded(
+    start, calling, owning, expected
+):
+    caller = start("caller", calling, OWNING)
+    owner = start("owner", owning, OWNING)
+    command(owner, "ready")
+    assert command(caller, "call", "owner") == ["owner"]
+    command(owner, "hold")
+    assert command(caller, "call", "owner") == [expected]
 
 
 def test_reliable_messages_pass_between_versions(start):

@@ -40,6 +40,10 @@ class Hold(Enum):
     EXPIRING = auto()
 
 
+_CATCHING_UP: Final = (Hold.JOINING, Hold.STORE, Hold.STATE, Hold.EXPIRING)
+"""The holds of a member that may lack data. One that is joining does not know yet what it lacks."""
+
+
 class Readiness(Feature):
     """The reasons why this member is not ready, which other features set and clear.
 
@@ -65,6 +69,11 @@ class Readiness(Feature):
     def is_ready(self) -> bool:
         """Return whether the member is ready. Any thread may read this."""
         return not (self._holds or self._host.stopped)
+
+    @property
+    def is_catching_up(self) -> bool:
+        """Return whether the member may lack shared state or expiring keys that exist elsewhere."""
+        return any(hold in self._holds for hold in _CATCHING_UP)
 
     @property
     def cause(self) -> str | None:

@@ -59,11 +59,14 @@ LONG_DELETIONS_CAPABILITY: Final = 0x2000
 EXPIRING_IN_USE: Final = 0x4000
 """Set from the moment at which a member replicates expiring maps. New members wait for its keys."""
 EXPIRING_CAPABILITY: Final = 0x8000
+OWNER_CALLS_CAPABILITY: Final = 0x10000
+"""Refusing the calls for a key's owner while catching up."""
 
 FEATURES_SHIFT: Final = 8
 """Number of the capability bit that is the lowest bit of ``Member.features``."""
 
 RELEASES: Final = (
+    ("0.8", OWNER_CALLS_CAPABILITY),
     ("0.7", EXPIRING_CAPABILITY),
     ("0.6", TRACES_CAPABILITY),
     ("0.5", HINTS_CAPABILITY),
