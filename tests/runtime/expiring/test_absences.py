@@ -88,3 +88,27 @@ async def test_a_leave_costs_few_comparisons_and_a_crash_one_with_each_peer(
             assert max(costs) <= 3
         else:
             assert min(costs) >= len(others) - 1
+
+
+@pytest.mark.parametrize("seconds", [20, pytest.param(50, marks=pytest.mark.long)])
+@pytest.mark.history(2)
+async def test_a_member_catches_up_also_if_the_first_key_was_written_in_its_pause(
+    gossip_network, seconds
+):
+    async with gossip_network.clusters("a", "b", "c") as (a, _, c):
+        away = record_readiness(c, lambda: keys(c).get("token"))
+        with gossip_network.pause("c"):
+            await trio.sleep(seconds)
+            assert await write(a, "token") == ()
+        await trio.sleep(15)
+        assert away[1:] == [(True, b"v")]
+
+
+async def test_a_fatal_pause_starts_no_replication_in_a_cluster_without_keys(gossip_network):
+    async with gossip_network.clusters("a", "b", "c") as members:
+        away = record_readiness(members[2])
+        with gossip_network.pause("c"):
+            await trio.sleep(20)
+        await trio.sleep(5)
+        assert [is_ready for is_ready, _ in away] == [False, True]
+        assert not any(member._driver.expiring.mesh.senders for member in members)

@@ -297,3 +297,14 @@ def test_connections_that_break_before_a_confirmation_do_not_prolong_the_wait() 
         assert sender.patience.awaited_since == 0
     link.compare()
     assert sender.patience.standing is PeerStanding.SETTLED
+
+
+@pytest.mark.parametrize(("ahead", "is_skewed"), [(0, False), (-2 * SKEW, True), (3 * SKEW, True)])
+def test_a_report_that_is_read_after_a_pause_blames_only_a_wrong_clock(ahead, is_skewed) -> None:
+    a, paused = Peer(now=ahead), Peer("paused")
+    link = Link(a, paused)
+    link.receiver.compare()
+    link.sender.receive_data(link.receiver.data_to_send())
+    paused.wait(1.5 * SKEW)
+    link.settle()
+    assert link.receiver.is_skewed is is_skewed

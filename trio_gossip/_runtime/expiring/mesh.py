@@ -50,6 +50,11 @@ STEP_SECONDS: Final = 0.01
 REDIAL_SECONDS: Final = (0.01, 1.0)
 """The first and the longest pause before a connection for expiring maps is opened again."""
 
+HOLDER_SECONDS: Final = 1.0
+"""Seconds for which a member that knows of no expiring keys is not ready after it was declared
+failed in a pause. Peers that have begun to use the maps meanwhile connect to it in that time.
+"""
+
 
 class _Dialler(NamedTuple):
     """The task that keeps a connection to one process of a peer."""
@@ -290,6 +295,21 @@ class Mesh(Feature):
         """Fetch what was written while no flush waited for this member."""
         if self._is_started:
             self._fall_behind()
+        elif self._host.config.wire == "native" and not self._host.stopped:
+            self._key_wait.begin(trio.current_time())
+            self._host.nursery.start_soon(self._listen_for_holders)
+
+    async def _listen_for_holders(self) -> None:
+        """End the wait for the keys unless a holder shows up, which it does on seeing this member.
+
+        The cluster's first key may have been written during the pause. This member cannot ask by
+        connecting, because that would start the replication in a cluster that has no keys.
+        """
+        await trio.sleep(HOLDER_SECONDS)
+        if any(supports(member, EXPIRING_IN_USE) for member in self._host.engine.members()):
+            self.start()
+        if not self._is_started:
+            self._key_wait.check((), trio.current_time())
 
     def wake(self) -> None:
         """Wake the waiting calls."""

@@ -10,6 +10,7 @@ receiver acknowledges. ``docs/wire_services.rst`` has the format.
 
 from __future__ import annotations
 
+import math
 from enum import Enum, IntFlag, auto
 from struct import Struct
 from typing import TYPE_CHECKING, Final, Protocol
@@ -157,9 +158,17 @@ class _End(TopicChannel):
         self.queue(kind, number, int(self._local.wall_ms()), body)
         self.wake()
 
-    def _read_report(self, peer_wall_ms: int, body: bytes) -> None:
+    def _read_report(self, peer_wall_ms: int, body: bytes, asked_ms: float = math.inf) -> None:
+        """Record a report, and judge the clock that has stamped it.
+
+        A report is read late if either process was paused. So with ``asked_ms``, the wall time of
+        the request, every stamp between then and now is right.
+        """
         self.report = MemberReport(int.from_bytes(body[:1]))
-        self.is_skewed = abs(peer_wall_ms - self._local.wall_ms()) > self._local.replica.skew_ms
+        now_ms = self._local.wall_ms()
+        skew_ms = self._local.replica.skew_ms
+        earliest_ms = min(asked_ms, now_ms)
+        self.is_skewed = not earliest_ms - skew_ms <= peer_wall_ms <= now_ms + skew_ms
 
 
 class Sender(_End):
@@ -321,6 +330,8 @@ class Receiver(_End):
         super().__init__(local, peer)
         self.phase = ComparisonPhase.DUE
         self.has_handed_over = False
+        self._asked_ms = math.inf
+        """The wall time at which the latest comparison began."""
         # Comparisons are numbered from 1.
         self._last_started = 0
         self._last_completed = 0
@@ -349,6 +360,7 @@ class Receiver(_End):
         # The sender uses this cut too, so both leave out the same rows, whatever their clocks say.
         cut_ms = int(self._local.wall_ms())
         self.phase = ComparisonPhase.RUNNING
+        self._asked_ms = cut_ms
         self._last_started += 1
         sums = self._local.replica.sums(cut_ms)
         self.queue(COMPARE, 0, cut_ms, _SUMS.pack(*sums))
@@ -369,7 +381,7 @@ class Receiver(_End):
             else:  # a doubt has come up since it began
                 self.phase = ComparisonPhase.DUE
             self._last_completed = self._last_started
-            self._read_report(stamp, body)
+            self._read_report(stamp, body, self._asked_ms)
             is_current = self.phase is ComparisonPhase.DONE
             self.has_handed_over = is_current and MemberReport.LEAVING in self.report
             self._local.advance()
