@@ -13,6 +13,8 @@ a flush returns, and when the members have settled:
 - ``clock``: a wrong clock is trouble, and a correct one is not.
 - ``shared``: the shared keys stay as they are.
 
+``fault_histories.py`` adds cut links, closed ports and pauses.
+
 For counts: ``python -m tests.runtime.expiring.histories FIRST COUNT``.
 """
 
@@ -445,13 +447,13 @@ class History:
             await self.judge_watchers()
 
 
-def play(seed, *, steps=2, last=None, stores=(None, "gossip.db")):
+def play(seed, *, steps=2, last=None, stores=(None, "gossip.db"), kind=History):
     """Play one history, and return it. ``last`` names its last scene."""
     network, rng = GossipNetwork(seed), random.Random(seed)
 
     async def main():
         async with trio.open_nursery() as nursery:
-            history = History(network, nursery, rng, rng.choice(stores))
+            history = kind(network, nursery, rng, rng.choice(stores))
             await history.play(steps, last)
             nursery.cancel_scope.cancel()
         return history
@@ -460,7 +462,7 @@ def play(seed, *, steps=2, last=None, stores=(None, "gossip.db")):
         return network.run(main)
 
 
-def main(first, number):
+def main(first, number, play=play):
     logging.getLogger().addHandler(logging.NullHandler())
     outcomes, seen, began = Counter(), Counter(), time.process_time()
     for played, seed in enumerate(range(first, first + number), 1):

@@ -5,10 +5,14 @@ import random
 import pytest
 import trio
 
+from tests.runtime.expiring import fault_histories
 from tests.runtime.expiring.histories import LIMIT, SKEW, TTL, History, play
 from trio_gossip import ExpiringMap
+from trio_gossip._runtime.expiring.maps import ExpiringMaps
 from trio_gossip._runtime.expiring.mesh import Mesh
+from trio_gossip.engine._turn.health import LocalFaultGuard
 from trio_gossip.services._expiring.intake import Intake
+from trio_gossip.services._expiring.patience import Patience
 from trio_gossip.services._expiring.replica import Replica
 from trio_gossip.testing import GossipNetwork
 
@@ -39,6 +43,43 @@ def test_members_that_wait_for_a_locked_file_get_its_keys(gossip_seed):
 def test_histories_find_a_planted_fault(monkeypatch, owner, method, fault, promise):
     monkeypatch.setattr(owner, method, fault)
     assert any(promise in play(seed).broken for seed in range(40))
+
+
+@pytest.mark.history(20)
+def test_histories_with_faults_of_links_and_pauses_keep_the_promises(gossip_seed):
+    history = fault_histories.play(gossip_seed)
+    assert not history.broken, "\n".join(history.story)
+
+
+async def confirm_at_once(*_):
+    return ()
+
+
+def count_each_claim_as_an_absence(guard, _now):
+    guard.absences += 1
+
+
+@pytest.mark.parametrize(
+    ("owner", "method", "fault", "scene", "promise"),
+    [
+        (Patience, "give_up", lambda _: None, "closed_port", "stuck"),
+        (Patience, "settle", Patience.give_up, "short_pause", "skipped"),
+        (ExpiringMaps, "flush", confirm_at_once, "cut_link", "returned"),
+        (LocalFaultGuard, "declared_failed", lambda *_: None, "fatal_pause", "unaware"),
+        (
+            LocalFaultGuard,
+            "declared_failed",
+            count_each_claim_as_an_absence,
+            "partition",
+            "unready",
+        ),
+    ],
+)
+def test_histories_with_faults_find_a_planted_one(
+    monkeypatch, owner, method, fault, scene, promise
+):
+    monkeypatch.setattr(owner, method, fault)
+    assert any(promise in fault_histories.play(seed, last=scene).broken for seed in range(20))
 
 
 def test_a_map_that_is_only_read_adds_no_traffic():

@@ -1,8 +1,9 @@
-"""Version 0.6 keeps working beside expiring maps, and opens their store after a rollback."""
+"""Versions 0.6 and 0.7 keep working beside expiring maps, and 0.6 opens their store."""
 
 import os
 import subprocess
 import sys
+from contextlib import contextmanager
 
 import pytest
 
@@ -19,6 +20,27 @@ with start_member("a", "127.0.0.1:0", store="gossip.db", leave_linger=0) as memb
     member.wait_ready()
     print(hasattr(member, "expiring"), member.trouble(), [it.key for it in member.shared.items()])
     member.shared.set_text("flag", "old")
+"""
+
+HOLDER = """
+import sys
+
+from trio_gossip import start_member
+from trio_gossip._util.version import VERSION
+
+name, address, *seeds = sys.argv[1:]
+with start_member(name, address, join=seeds, leave_linger=0) as member:
+    patient = member.within(30)
+    patient.wait_ready()
+    revoked = patient.expiring("revoked", ttl=3600)
+    print(VERSION, member.local.address, flush=True)
+    for line in sys.stdin:
+        command, key = line.split()
+        if command in ("set", "flush"):
+            revoked.set_text(key, "1")
+        if command == "flush":
+            revoked.flush()
+        print(revoked.get_text(key), flush=True)
 """
 
 
@@ -73,3 +95,54 @@ def test_the_keys_in_a_store_outlast_a_rollback(code, tmp_path):
         member.within(PATIENCE).wait_ready()
         assert member.shared.get_text("flag") == "old"
         assert [each.key for each in revoked(member).items()] == ["kept"]
+
+
+@contextmanager
+def holder_of_0_7(code, name, *seeds):
+    """Run a member until the block ends, when it leaves. Yield its address and a way to ask it."""
+    env = os.environ | {"PYTHONPATH": f"{code}{os.pathsep}{code / 'transports'}"}
+    command = [sys.executable, "-P", "-c", HOLDER, name, f"{HOST}:0", *seeds]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen(command, env=env, text=True, **pipes) as process:
+
+        def ask(line):
+            print(line, file=process.stdin, flush=True)
+            return process.stdout.readline().strip()
+
+        try:
+            version, address = process.stdout.readline().split()
+            assert version.startswith("0.7")
+            yield address, ask
+            process.stdin.close()
+            assert process.wait(PATIENCE) == 0
+        finally:
+            process.kill()
+
+
+def test_keys_pass_in_both_directions_beside_version_0_7(tmp_path, caplog):
+    code = unpack("731bfc7", tmp_path)
+    with holder_of_0_7(code, "old") as (address, ask_old):
+        ask_old("flush first")
+        with start("new", join=[address]) as new:
+            new.within(PATIENCE).wait_ready()
+            assert revoked(new).get_text("first") == "1"
+            ask_old("flush from-old")
+            assert revoked(new).get_text("from-old") == "1"
+            revoked(new).set_text("from-new", "1")
+            assert revoked(new).flush() == ()
+            assert ask_old("get from-new") == "1"
+
+            with holder_of_0_7(code, "newcomer", str(new.local.address)) as (_, ask_newcomer):
+                assert ask_newcomer("get from-new") == "1"
+                revoked(new).set_text("for-both", "1")
+                assert revoked(new).flush(timeout=PATIENCE / 2) == ()
+                assert ask_newcomer("get for-both") == ask_old("get for-both") == "1"
+                ask_newcomer("set last-of-old")
+            new.within(PATIENCE).wait_member("newcomer", state="left")
+            assert revoked(new).get_text("last-of-old") == "1"
+            assert revoked(new).flush() == ()
+            assert new.trouble() is None
+            revoked(new).set_text("last-of-new", "1")
+        assert ask_old("get last-of-new") == "1"
+        assert ask_old("flush alone") == "1"
+    assert "expiring" not in caplog.text
