@@ -270,7 +270,7 @@ def test_a_newcomer_that_may_have_missed_a_write_gets_no_early_mark(cause, monke
     a, new = Peer(), newcomer()
     link = Link(a, new)
     if cause == "too many writes":
-        monkeypatch.setattr(channels, "HELD_BYTES_MAX", 10)
+        monkeypatch.setattr(channels, "HELD_WRITES_BYTES_MAX", 10)
         link.sender.push(pack_batch([a.set("login")]))
     else:
         link.settle()

@@ -36,7 +36,7 @@ MARK: Final = 6  # from the sender: asks for an acknowledgement
 ACK: Final = 7  # from the receiver: acknowledges a mark, or accepts the connection
 OFFER: Final = 8  # from the sender: asks for a comparison
 
-HELD_BYTES_MAX: Final = 4 * 1024 * 1024
+HELD_WRITES_BYTES_MAX: Final = 4 * 1024 * 1024
 """Maximum bytes of writes to expiring maps that are held for a peer that has not accepted its
 connection yet. Beyond it, the peer gets them in its first comparison, and a flush waits for that.
 """
@@ -118,7 +118,7 @@ class HeldWrites:
     def add(self, batch: bytes) -> None:
         """Hold a batch, unless there is no room or an earlier one is missing."""
         self._size += len(batch)
-        if self._size > HELD_BYTES_MAX:
+        if self._size > HELD_WRITES_BYTES_MAX:
             self.give_up()
         if self.is_complete:
             self._batches.append(batch)
