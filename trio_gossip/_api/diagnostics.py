@@ -154,8 +154,8 @@ class DiagnosticsMixin:
 
         Returns:
             A pair of ``"refused"``, ``"cut off"``, ``"hard to reach"``, ``"not saving"``,
-            ``"refusing"``, ``"alone"``, ``"wrong clock"`` or ``"slow"``, and a sentence of advice.
-            See :ref:`kinds-of-trouble`.
+            ``"refusing"``, ``"alone"``, ``"skipping"``, ``"wrong clock"`` or ``"slow"``, and a
+            sentence of advice. See :ref:`kinds-of-trouble`.
         """
         for kind, advice in self._troubles().items():
             if advice:
