@@ -50,7 +50,7 @@ OTHER_PARTS = {
         "Settings, metadata and the member table": "config update_meta version",
     },
     "Jobs that you await": {
-        "The ``add_`` methods supersede these, which need a task of yours": (
+        "Prefer the ``add_`` methods, because each of these needs its own task": (
             "run_cron run_every run_while_owner"
         ),
     },
