@@ -72,6 +72,33 @@ def test_a_declared_key_returns_to_its_default_and_watchers_are_told(network):
     network.run(main)
 
 
+@pytest.mark.parametrize("ahead", [0, 0.05, 2])
+@pytest.mark.parametrize("first_writer", ["slow", "fast"])
+async def test_passing_the_time_left_back_keeps_the_deadline(gossip_network, ahead, first_writer):
+    async with gossip_network.clusters("slow", "fast") as (slow, fast):
+        gossip_network.set_clock("fast", ahead)
+        maps = {"slow": slow.expiring("m", ttl=10), "fast": fast.expiring("m", ttl=10)}
+        maps[first_writer].set("key", b"")
+        await maps[first_writer].flush()
+        deadline = gossip_network.date.timestamp() + maps["fast"].time_left("key")
+        for _ in range(20):
+            maps["fast"].set("other", b"")  # shows the slow member a timestamp from its future
+            await maps["fast"].flush()
+            maps["slow"].set("key", b"new", ttl=maps["slow"].time_left("key"))
+            await maps["slow"].flush()
+        assert maps["fast"].get("key") == b"new"
+        new_deadline = gossip_network.date.timestamp() + maps["fast"].time_left("key")
+        assert new_deadline == pytest.approx(deadline, abs=0.005)
+
+
+async def test_the_time_left_is_at_most_the_ttl_of_the_map(gossip_network):
+    async with gossip_network.clusters("old", "new") as (old, new):
+        longer, shorter = old.expiring("m", ttl=3600), new.expiring("m", ttl=10)
+        longer.set("key", b"")
+        await longer.flush()
+        assert shorter.time_left("key") == 10
+
+
 @pytest.mark.long
 def test_a_thread_reads_in_virtual_time():
     async def main():

@@ -103,10 +103,18 @@ class ExpiringView(TypedShared[StateItem, Changes], ABC):
         self.set(key, dump_json(value), ttl=ttl)
 
     def time_left(self, key: str | SharedValue[Any, Any]) -> float | None:
-        """Return the seconds until a key expires, or None if it is not set."""
+        """Return the seconds until a key expires, or None if it is not set.
+
+        The result is at most the map's ``ttl``, so it can always be passed to :meth:`set`, to
+        change a value and keep its deadline.
+        """
         name = key_name(key)
         self._check_read("key", name)
-        return self._maps.time_left(self._name, name)
+        seconds = self._maps.time_left(self._name, name)
+        if seconds is None:
+            return None
+        # A key has longer if its writer had a faster clock, or a map with a longer ttl.
+        return min(seconds, self._ttl)
 
     def _check_read(self, what: str, text: str) -> None:
         """Check the key or prefix of a read. The proxies also check that the member runs."""

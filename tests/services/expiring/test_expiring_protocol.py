@@ -21,7 +21,7 @@ from trio_gossip.services._expiring.channels import (
 from trio_gossip.services._expiring.intake import COMPARE_SECONDS, Intake
 from trio_gossip.services._expiring.patience import PeerStanding
 from trio_gossip.services._expiring.replica import EXPIRED_MAX, Replica, Usage
-from trio_gossip.services._expiring.rows import encode_row, value_of
+from trio_gossip.services._expiring.rows import deadline_of, encode_row, value_of
 from trio_gossip.services._topics.wire import pack_batch
 
 TTL, SKEW = 600, 60
@@ -113,6 +113,38 @@ def test_a_renewal_by_a_slow_clock_wins_and_shortens_nothing() -> None:
     a.merge(slow.set("k", b"new"))
     a.wait(TTL - 1)
     assert a.get("k") == b"new"
+
+
+@pytest.mark.parametrize("behind", [2, 7200])
+def test_a_renewal_by_a_slow_clock_shortens_no_key_with_a_short_ttl_either(behind: int) -> None:
+    a, slow = Peer(), Peer("slow", -behind)
+    slow.merge(a.set("k", ttl=10))
+    a.merge(slow.set("k", b"new", ttl=10))
+    a.wait(9.9)
+    assert a.get("k") == b"new"
+
+
+def test_rewrites_with_the_time_left_of_a_moment_ago_keep_the_deadline() -> None:
+    a = Peer()
+    deadline_ms = deadline_of(a.set("k", ttl=1))
+    for _ in range(100):
+        left = (deadline_ms - a.wall_ms()) / 1000
+        a.wait(0.0003)
+        assert deadline_of(a.set("k", ttl=left)) == deadline_ms
+
+
+def test_a_row_that_is_written_late_in_a_millisecond_is_accepted() -> None:
+    b = Peer("b")
+    b.merge(Peer("a", 0.0009).set("k"))
+    assert b.get("k") == b"v"
+
+
+def test_a_slow_clock_can_shorten_a_key_on_purpose() -> None:
+    a, slow = Peer(), Peer("slow", -2)
+    slow.merge(a.set("k"))
+    a.merge(slow.set("k", ttl=10))
+    a.wait(10.1)
+    assert a.get("k") is None
 
 
 def test_a_fast_clock_neither_fills_the_map_nor_lengthens_other_keys(

@@ -78,6 +78,18 @@ class Usage:
     bytes: int = 0
 
 
+def _new_deadline_ms(ttl: float, now_ms: float, stamp_ms: int, held_deadline_ms: int) -> int:
+    """Return the deadline of a write with a timestamp that a faster clock may have advanced."""
+    # The ttl counts on the local clock, as `time_left` does. If it counted from the timestamp, each
+    # write that passes the time left back would move the deadline by the difference of the clocks.
+    # Rounding to the nearest millisecond absorbs the moment between those two calls.
+    local_deadline_ms = round(now_ms + 1000 * ttl)
+    # On a slow clock, that alone would make a renewal shorten the key's life. So the old deadline
+    # stays, as far as the ttl reaches on the faster clock.
+    kept_deadline_ms = min(held_deadline_ms, stamp_ms + math.ceil(1000 * ttl))
+    return max(local_deadline_ms, kept_deadline_ms)
+
+
 class Replica:
     """The newest row of each slot. Any thread may call the methods.
 
@@ -145,21 +157,24 @@ class Replica:
         with self.lock:
             held = self.rows.get(slot)
             held_stamp = 0
+            held_deadline_ms = 0
             held_keep_ms = 0
             if held is not None:
-                held_stamp, _deadline_ms, held_keep_ms, _, _, _ = HEAD.unpack_from(held)
+                held_stamp, held_deadline_ms, held_keep_ms, _, _, _ = HEAD.unpack_from(held)
 
             clock = self._clock
             clock.rewind(int(now_ms))
             clock.advance(now_ms)
             # The write must win even against a row from a fast clock, which ours has not observed.
             stamp = max(clock.tick(int(now_ms)), held_stamp + 1)
-            # The ttl counts from the timestamp. If it counted from the wall clock, a renewal by a
-            # member with a slow clock would shorten the key's life.
-            began_ms = stamp >> COUNTER_BITS
-            deadline_ms = 0 if value is None else began_ms + math.ceil(1000 * ttl)
+            # Rounded up, because peers refuse a row whose deadline is after its keep_ms.
+            stamp_ms = math.ceil(stamp / (1 << COUNTER_BITS))
+            if value is None:
+                deadline_ms = 0
+            else:
+                deadline_ms = _new_deadline_ms(ttl, now_ms, stamp_ms, held_deadline_ms)
             # The row must outlast the one that it replaces, or a peer could bring that one back.
-            keep_ms = max(began_ms + math.ceil(1000 * map_ttl), held_keep_ms)
+            keep_ms = max(stamp_ms + math.ceil(1000 * map_ttl), held_keep_ms)
             row = encode_row(slot, self._name, value or b"", (stamp, deadline_ms, keep_ms))
 
             if limit := self._exceeded_limit(held, row, _LOCAL_SHARE):
@@ -204,8 +219,8 @@ class Replica:
                     rejected.append(row)
                     continue
 
-                # A ttl counts from the timestamp, so following a fast clock would lengthen the life
-                # of every key that this member writes.
+                # A row's keep_ms counts from its timestamp, so following a fast clock would make
+                # every row that this member writes take room for longer.
                 if not is_from_fast_clock:
                     self._clock.observe(stamp)
                 self._put(slot, held, row, now_ms)
