@@ -1,7 +1,14 @@
 """Replacements for some uses of Redis, on asyncio. The page "Coming from Redis" explains them."""
 
 import asyncio
+import hmac
+import logging
+import os
 import secrets
+
+from trio_gossip import PeerUnreachableError
+
+logger = logging.getLogger(__name__)
 
 TOKEN_SECONDS = 3600  # at least as long as a token is valid
 
@@ -9,38 +16,80 @@ TOKEN_SECONDS = 3600  # at least as long as a token is valid
 async def revoke(cluster, token_id):
     revoked = cluster.expiring("revoked", ttl=TOKEN_SECONDS)
     revoked.set_json(token_id, True)
-    await revoked.flush()
+    late = await revoked.flush(timeout=1)
+    report_late(cluster, late, "revocation")
 
 
 def is_revoked(cluster, token_id):
     return cluster.expiring("revoked", ttl=TOKEN_SECONDS).get_json(token_id, default=False)
 
 
+def report_late(cluster, late, what):
+    """Log the members that have not confirmed a write, and raise if no peer has."""
+    if not late:
+        return
+    logger.warning("these members have not confirmed a %s: %s", what, ", ".join(late))
+    peers = {member.name for member in cluster.members()} - {cluster.local.name}
+    if peers.issubset(late):  # also true of a lone member whose store has not saved
+        raise PeerUnreachableError(f"only this process is known to have the {what}")
+
+
 IDLE_SECONDS = 1800
+SESSION_SECRET = os.environ.get("SESSION_SECRET", "")  # the same on all workers
+if not SESSION_SECRET:
+    logger.warning("SESSION_SECRET is not set, so anybody can fill the maps with logouts")
 
 
 async def log_in(cluster, user):
     sessions = cluster.expiring("sessions", ttl=IDLE_SECONDS)
-    session_id = secrets.token_urlsafe()
+    session_id = sign(f"{IDLE_SECONDS}.{secrets.token_urlsafe()}")
     sessions.set_json(session_id, user)
-    await sessions.flush()  # the next request may reach another worker
-    return session_id
+    await sessions.flush(timeout=1)  # the next request may reach another worker
+    return session_id  # even if members are late: one slow worker must not stop all logins
 
 
 def get_user(cluster, session_id):
-    if cluster.expiring("logouts", ttl=2 * IDLE_SECONDS).get_json(session_id):
+    if not is_signed(session_id):
         return None
     sessions = cluster.expiring("sessions", ttl=IDLE_SECONDS)
     user = sessions.get_json(session_id)
-    if user is not None and (sessions.time_left(session_id) or 0) < IDLE_SECONDS - 60:
-        sessions.set_json(session_id, user)  # renew it, at most once a minute
+    if user is None or open_logouts(cluster, session_id).get_json(session_id):
+        return None
+    seconds = min(IDLE_SECONDS, idle_seconds_at_login(session_id))
+    if (sessions.time_left(session_id) or 0) < seconds - 60:
+        sessions.set_json(session_id, user, ttl=seconds)  # renew it, at most once a minute
     return user
 
 
 async def log_out(cluster, session_id):
-    logouts = cluster.expiring("logouts", ttl=2 * IDLE_SECONDS)  # outlasts the last renewal
+    if not is_signed(session_id):
+        return  # a made-up id must take no room
+    sessions = cluster.expiring("sessions", ttl=IDLE_SECONDS)
+    sessions.delete(session_id)  # first, because this works even if the maps are full
+    logouts = open_logouts(cluster, session_id)
     logouts.set_json(session_id, True)
-    await logouts.flush()
+    late = await logouts.flush(timeout=1)
+    report_late(cluster, late, "logout")
+
+
+def open_logouts(cluster, session_id):
+    """Return a map whose keys outlast this session's last renewal, whatever IDLE_SECONDS is now."""
+    seconds = idle_seconds_at_login(session_id)
+    return cluster.expiring(f"logouts-{seconds}", ttl=2 * seconds)
+
+
+def idle_seconds_at_login(session_id):
+    return int(session_id.partition(".")[0])
+
+
+def sign(text):
+    signature = hmac.digest(SESSION_SECRET.encode(), text.encode(), "sha256")
+    return f"{text}.{signature[:16].hex()}"
+
+
+def is_signed(session_id):
+    text = session_id.rpartition(".")[0]
+    return session_id.isascii() and hmac.compare_digest(session_id, sign(text))
 
 
 def serve_rate_limit(cluster, requests, seconds):
@@ -49,10 +98,12 @@ def serve_rate_limit(cluster, requests, seconds):
 
     @cluster.answers_json("rate-limit")
     async def count(client):
-        left = counts.time_left(client) or seconds
         used = counts.get_json(client, default=0)
+        left = counts.time_left(client)
+        if left is None:  # the window has ended, perhaps between the two reads
+            used = 0
         if used < requests:
-            counts.set_json(client, used + 1, ttl=min(left, seconds))  # keep the window's end
+            counts.set_json(client, used + 1, ttl=left)  # keep the window's end, or start a new one
         return used < requests
 
 

@@ -1,11 +1,15 @@
 """The recipes of "Coming from Redis", and what the page says a deploy and a crash do to them."""
 
 import asyncio
+from contextlib import suppress
+from datetime import timedelta
+from unittest.mock import Mock
 
 import pytest
 import recipes
+import revoke_token
 
-from trio_gossip import MemberGoneError, open_member
+from trio_gossip import LocalProtocolError, MemberGoneError, PeerUnreachableError, open_member
 from trio_gossip.testing import AsyncioNetwork
 
 NAMES = ("a", "b", "c")
@@ -75,6 +79,172 @@ def test_a_session_lasts_while_it_is_used_and_no_renewal_undoes_a_logout(monkeyp
 
     monkeypatch.setattr(recipes, "IDLE_SECONDS", 70)
     play_pair(test)
+
+
+async def revoke(member, _session_id):
+    await recipes.revoke(member, "stolen")
+
+
+TAKING_BACK = pytest.mark.parametrize("take_back", [revoke, recipes.log_out])
+
+
+async def test_a_login_goes_on_if_every_peer_is_late(gossip_network):
+    async with gossip_network.clusters("a", "b") as (a, b):
+        with gossip_network.pause("b"):
+            session_id = await recipes.log_in(a, "ann")
+            assert len(a.members()) == 2, "the login has not waited for a failure"
+        await gossip_network.run_for(1)
+        assert recipes.get_user(b, session_id) == "ann"
+
+
+@TAKING_BACK
+async def test_late_members_are_logged_and_are_an_error_only_if_all_peers_are(
+    gossip_network, caplog, take_back
+):
+    def logged():
+        records = [record for record in caplog.records if record.name == "recipes"]
+        return [record.getMessage().rpartition(": ")[2] for record in records]
+
+    async with gossip_network.clusters("a", "b", "c") as (a, _, _):
+        session_id = await recipes.log_in(a, "ann")
+        await take_back(a, session_id)
+        assert logged() == []
+        gossip_network.pause("c")
+        await take_back(a, session_id)
+        assert logged() == ["c"]
+
+    async with gossip_network.clusters("d", "e") as (d, _):
+        with gossip_network.pause("e"), pytest.raises(PeerUnreachableError, match="only this"):
+            await take_back(d, session_id)
+        assert logged() == ["c", "e"]
+
+
+@TAKING_BACK
+async def test_a_lone_worker_raises_only_if_its_store_does_not_save(gossip_network, take_back):
+    async with gossip_network.cluster("a", store="file") as a:
+        await a.wait_ready()
+        session_id = await recipes.log_in(a, "ann")
+        await take_back(a, session_id)
+        with gossip_network.lock_store("a"), pytest.raises(PeerUnreachableError):
+            await take_back(a, session_id)
+
+
+@pytest.mark.parametrize(
+    ("at_login", "at_logout", "at_renewal"), [(86_400, 1800, 86_400), (1800, 1800, 86_400)]
+)
+async def test_a_logout_stays_in_force_while_workers_differ_in_idle_seconds(
+    gossip_network, monkeypatch, at_login, at_logout, at_renewal
+):
+    def skip(minutes):
+        gossip_network.set_date(gossip_network.date + timedelta(minutes=minutes))
+
+    async with gossip_network.clusters("a", "b", "c") as (a, b, c):
+        monkeypatch.setattr(recipes, "IDLE_SECONDS", at_login)
+        session_id = await recipes.log_in(a, "ann")
+        skip(2)
+        with gossip_network.isolate("c"):
+            monkeypatch.setattr(recipes, "IDLE_SECONDS", at_logout)
+            await recipes.log_out(b, session_id)
+            monkeypatch.setattr(recipes, "IDLE_SECONDS", at_renewal)
+            assert recipes.get_user(c, session_id) == "ann"  # a renewal that beats the deletion
+        await gossip_network.run_for(5)
+        for minutes in (0, 61, 24 * 60, 24 * 60):
+            skip(minutes)
+            assert recipes.get_user(c, session_id) is None
+
+
+async def test_made_up_session_ids_take_no_room(gossip_network, monkeypatch):
+    monkeypatch.setattr(recipes, "SESSION_SECRET", "another")
+    foreign = recipes.sign("1800.id")
+    monkeypatch.setattr(recipes, "SESSION_SECRET", "ours")
+    altered = "9" + recipes.sign("1800.id")
+    async with gossip_network.cluster("a") as a:
+        for session_id in ("", ".", "made-up", "ü.ü", "\ud800.", "x" * 1000, foreign, altered):
+            await recipes.log_out(a, session_id)
+            assert recipes.get_user(a, session_id) is None
+        assert a._expiring_usage() == ([], 0)
+
+
+async def test_a_logout_counts_on_a_worker_that_lacks_the_session(gossip_network):
+    async with gossip_network.clusters("a", "b") as (a, b):
+        gossip_network.set_clock("b", -10)  # so that its deletion loses against the login
+        with gossip_network.isolate("b"):
+            session_id = await recipes.log_in(a, "ann")
+            assert recipes.get_user(b, session_id) is None
+            with suppress(PeerUnreachableError):
+                await recipes.log_out(b, session_id)
+        await gossip_network.run_for(20)
+        assert b.expiring("sessions", ttl=recipes.IDLE_SECONDS).get_json(session_id) == "ann"
+        assert [recipes.get_user(member, session_id) for member in (a, b)] == [None, None]
+
+
+async def test_a_logout_ends_its_session_even_if_the_maps_are_full(gossip_network, monkeypatch):
+    monkeypatch.setattr("trio_gossip.services._expiring.replica.RECORDS_MAX", 1)
+    async with gossip_network.cluster("a") as a:
+        session_id = await recipes.log_in(a, "ann")
+        with pytest.raises(LocalProtocolError, match="no room"):
+            await recipes.log_out(a, session_id)
+        assert recipes.get_user(a, session_id) is None
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", [None, "firewall", "crash"])
+def test_the_script_fails_unless_it_has_reached_a_member(monkeypatch, fault):
+    network = AsyncioNetwork()
+    errors = []
+
+    async def crash_and_revoke(cluster, token_id):
+        await network.crash("web")
+        await cluster.wait_member("web", state="failed")
+        await recipes.revoke(cluster, token_id)
+
+    async def script(_name):
+        try:
+            await revoke_token.main("stolen")
+        except ConnectionError as error:
+            errors.append(error)
+
+    async def main():
+        network.add_host("admin")
+        if fault == "firewall":
+            network.firewall(source="admin")
+        async with network.cluster("web", cluster="shop") as web, network.programs(script, "admin"):
+            await network.run_for(31)
+            assert len(errors) == (1 if fault else 0)
+            if fault is None:
+                assert recipes.is_revoked(web, "stolen")
+
+    if fault == "crash":
+        monkeypatch.setattr(revoke_token, "revoke", crash_and_revoke)
+    monkeypatch.setattr(
+        revoke_token, "open_member", lambda **options: open_member(join=["web"], **options)
+    )
+    network.run(main)
+
+
+async def test_a_window_that_ends_between_the_two_reads_starts_a_new_one():
+    cluster = Mock()
+    recipes.serve_rate_limit(cluster, requests=10, seconds=60)
+    (count,) = cluster.answers_json.return_value.call_args.args
+    counts = cluster.expiring.return_value
+    counts.get_json.return_value = 10
+    counts.time_left.return_value = None
+    assert await count("ann")
+    counts.set_json.assert_called_once_with("ann", 1, ttl=None)
+
+
+@pytest.mark.long
+def test_clocks_that_differ_do_not_make_the_rate_limit_refuse_a_modest_client():
+    async def test(network, caller):
+        network.set_clock("caller", 0.05)
+        for _ in range(60):  # 12 a second, of the 15 that are allowed
+            sessions = caller.expiring("sessions", ttl=1800)
+            sessions.set_json("id", "ann")
+            await sessions.flush()
+            assert await recipes.is_allowed(caller, "ann")
+            await network.run_for(1 / 12)
+
+    play(lambda cluster: recipes.serve_rate_limit(cluster, requests=15, seconds=1), test)
 
 
 @pytest.mark.long

@@ -1,0 +1,27 @@
+"""Revoke the token whose id is the argument, and fail if no other member has confirmed that."""
+
+import asyncio
+import sys
+
+from recipes import revoke
+
+from trio_gossip import open_member
+
+
+def check_not_alone(cluster):
+    """Fail without peers, where flush has nobody to wait for and names nobody."""
+    if len(cluster.members()) < 2:
+        raise ConnectionError("the token is not revoked: no other member was reached")
+
+
+async def main(token_id):
+    async with asyncio.timeout(30), open_member(cluster="shop", env=True) as cluster:
+        await cluster.wait_ready()
+        check_not_alone(cluster)
+        await revoke(cluster, token_id)
+        check_not_alone(cluster)  # the last peer may have failed meanwhile
+
+
+if __name__ == "__main__":
+    asyncio.run(main(sys.argv[1]))
+    print("revoked")

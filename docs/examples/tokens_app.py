@@ -1,0 +1,34 @@
+"""Revoked tokens in a Flask application under gunicorn, which may stop all workers together."""
+
+import os
+
+from flask import Flask
+from recipes import TOKEN_SECONDS, is_revoked, report_late
+
+from trio_gossip import start_member
+
+STORE = os.environ["TRIO_GOSSIP_STORE"]  # without one, the application must not start
+
+app = Flask(__name__)
+
+
+def get_cluster():
+    """Return this process's member, once it has the keys. The first call starts it."""
+    cluster = start_member(bind="127.0.0.1", cluster="shop", store=STORE, env=True)
+    cluster.within(10).wait_ready()
+    return cluster
+
+
+@app.post("/revoke/<token_id>")
+def revoke(token_id):
+    cluster = get_cluster()
+    revoked = cluster.expiring("revoked", ttl=TOKEN_SECONDS)
+    revoked.set_json(token_id, True)
+    late = revoked.flush(timeout=1)
+    report_late(cluster, late, "revocation")
+    return {"revoked": True}
+
+
+@app.get("/check/<token_id>")
+def check(token_id):
+    return {"revoked": is_revoked(get_cluster(), token_id)}
