@@ -12,6 +12,7 @@ import attrs
 
 from trio_gossip._api.cluster import create_cluster
 from trio_gossip._bootstrap.arguments import as_config_error
+from trio_gossip._bootstrap.own_transport import open_own_transport
 from trio_gossip._bootstrap.ports import listen, may_be_seed
 from trio_gossip._bootstrap.security import Security, SecuritySettings
 from trio_gossip._model.addresses import parse_address
@@ -19,7 +20,7 @@ from trio_gossip._process.fork import loading
 from trio_gossip._runtime.stand_in import TEST_MACHINE
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Sequence
+    from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
     from datetime import datetime
 
     from trio_gossip._api.cluster import Cluster
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from trio_gossip._model.addresses import Address
     from trio_gossip._model.config.settings import Config
     from trio_gossip._util.stop import StopRequest
+    from trio_gossip.transport import Transport
 
 
 @attrs.frozen(kw_only=True)
@@ -38,6 +40,7 @@ class MemberPlan:
         profile: The name of the timing preset.
         bind: The address to listen on; port 0 picks a free port.
         other_ports: The ports to try if that one is in use.
+        open_transport: Opens the program's own transport. If it is given, no address is bound.
         advertise: ``HOST[:PORT]`` for other members to use; the port defaults to the bound one.
         seeds: Seed addresses in the form that :meth:`Cluster.join` accepts.
         security: Keys and certificates.
@@ -49,6 +52,7 @@ class MemberPlan:
     profile: str
     bind: Address
     other_ports: Sequence[int] = ()
+    open_transport: Callable[[], Awaitable[Transport]] | None = None
     advertise: str | Address | None
     seeds: Sequence[str]
     security: SecuritySettings
@@ -72,7 +76,7 @@ class Assembly(NamedTuple):
 
 @asynccontextmanager
 async def assemble(plan: MemberPlan, stop: StopRequest | None = None) -> AsyncGenerator[Assembly]:
-    """Load the keys, bind the sockets and create the member. The block's end closes the sockets.
+    """Load the keys, open the transport and create the member. The block's end closes it.
 
     Args:
         plan: The member's settings.
@@ -101,17 +105,12 @@ async def assemble(plan: MemberPlan, stop: StopRequest | None = None) -> AsyncGe
             locations = stack.enter_context(open_locations(plan.control, config.name))
             make_control = partial(Control, locations)
 
-        advertise = plan.advertise or config.advertise
-        packet_bytes = config.packet_bytes_max
-        async with (
-            await listen(plan.bind.host, ports, plan.seeds, packet_bytes, advertise) as sockets,
-            security.wrap(sockets) as transport,
-        ):
-            bound = sockets.local_address
+        async with await _open_bare(plan, ports) as bare, security.wrap(bare) as transport:
+            bound = bare.local_address
             if plan.advertise is not None:
                 address = parse_address(str(plan.advertise), default_port=bound.port)
                 config = attrs.evolve(config, advertise=address)
-            if config.wire != "native" and not may_be_seed(sockets, ports, plan.seeds):
+            if config.wire != "native" and not may_be_seed(bare, ports, plan.seeds):
                 # Go programs keep dialling a port's previous owner, and would merge two clusters.
                 config = attrs.evolve(config, accept_joins=False)
 
@@ -125,3 +124,11 @@ async def assemble(plan: MemberPlan, stop: StopRequest | None = None) -> AsyncGe
             if make_control is not None:
                 control = make_control(member, security, stop, about)
             yield Assembly(member, control, about)
+
+
+async def _open_bare(plan: MemberPlan, ports: Sequence[int]) -> Transport:
+    """Open the transport below the encryption: the program's own, or else sockets."""
+    if plan.open_transport is not None:
+        return await open_own_transport(plan.open_transport)
+    advertise = plan.advertise or plan.config.advertise
+    return await listen(plan.bind.host, ports, plan.seeds, plan.config.packet_bytes_max, advertise)

@@ -15,11 +15,13 @@ from trio_gossip._bootstrap.options import values
 from trio_gossip._bootstrap.options.environment import read_options
 from trio_gossip._bootstrap.options.ignored import (
     describe_overruled_variables,
+    describe_replaced_variables,
     describe_unknown_variables,
 )
 from trio_gossip._bootstrap.options.option import hint, spellings
 from trio_gossip._bootstrap.options.settings import SETTINGS
 from trio_gossip._bootstrap.options.table import OPTIONS
+from trio_gossip._bootstrap.own_transport import check_transport, replaced_arguments
 from trio_gossip._model.booleans import as_boolean
 from trio_gossip._model.config.settings import Config
 from trio_gossip._model.errors import ConfigError
@@ -110,7 +112,9 @@ def resolve_arguments(explicit: Mapping[str, Any]) -> dict[str, Any]:
 
     Raises:
         ConfigError: An argument, a variable or the configuration file is invalid.
+        TypeError: ``transport`` is not a function.
     """
+    check_transport(explicit)
     arguments = {
         key: value.copy() if value.__class__ in (dict, list) else value
         for key, value in explicit.items()
@@ -122,14 +126,14 @@ def resolve_arguments(explicit: Mapping[str, Any]) -> dict[str, Any]:
     if not arguments["env"]:
         return arguments
 
-    # Both the arguments and the choices in ``config`` override the environment. ``read_options``
-    # needs only their keys, to skip their variables.
-    in_config = _chosen_in(arguments.get("config"))
-    overridden = dict.fromkeys([*arguments, *in_config])
+    # The arguments override the environment, and so does what ``config`` or ``transport`` decides.
+    # ``read_options`` needs only their keys, to skip their variables.
+    decided = {*_chosen_in(arguments.get("config")), *replaced_arguments(arguments)}
+    overridden = dict.fromkeys([*arguments, *decided])
     found = read_options(overridden, _FOR_PROGRAMS)
     settings = found.pop("changes")
     found |= settings  # a program passes each setting as a keyword of its own
-    from_environment = {key: value for key, value in found.items() if key not in in_config}
+    from_environment = {key: value for key, value in found.items() if key not in decided}
     return from_environment | arguments
 
 
@@ -164,11 +168,14 @@ def _chosen_in(config: object) -> dict[str, Any]:
 
 
 def _log_ignored_variables(arguments: Mapping[str, Any]) -> None:
-    """Log each variable that is unknown, is overruled by an argument, or is only for an agent."""
+    """Log each variable that is unknown, is overruled, cannot apply, or is only for an agent."""
     # ``arguments`` also has the values that were taken from variables. Such a value equals its
     # variable, so that variable is not reported as overruled.
     given = {**_chosen_in(arguments.get("config")), **arguments}
-    for line in describe_unknown_variables() + describe_overruled_variables(given, _FOR_PROGRAMS):
+    lines = describe_unknown_variables()
+    lines += describe_overruled_variables(given, _FOR_PROGRAMS)
+    lines += describe_replaced_variables(replaced_arguments(arguments), _FOR_PROGRAMS)
+    for line in lines:
         logger.warning("%s", line)
     for option in OPTIONS:
         if not option.is_for_programs and variable_text(option.variable):

@@ -1,4 +1,4 @@
-"""Warnings about environment variables that have no effect: unknown ones, and overruled ones."""
+"""Warnings about environment variables that have no effect: unknown, overruled or replaced."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from trio_gossip._model.errors import ConfigError
 from trio_gossip._util.text import visible
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Collection, Iterable, Mapping, Sequence
 
     from trio_gossip._bootstrap.options.option import Option
 
@@ -52,17 +52,41 @@ def describe_overruled_variables(
     if given.get("no_control"):
         given = {**given, "control": False}  # both options are compared as ``control``
 
-    found = [value for option in options for value in _values_of_variable(option)]
-    if "config_file" not in given:  # otherwise the variable's file is not used at all
-        # Where a variable overrides an entry of the file, only the variable counts.
-        in_variables = {value.key for value in found}
-        found += [value for value in _values_of_file(options) if value.key not in in_variables]
-
+    # If an argument names a file, the variable's file is not used at all.
+    found = _values_of_environment(options, with_file="config_file" not in given)
     return [
         f"{source} is ignored, because an argument gives a different value"
         for source, key, value in found
         if key in given and _comparable(key, value) != _comparable(key, given[key])
     ]
+
+
+def describe_replaced_variables(replaced: Collection[str], options: Sequence[Option]) -> list[str]:
+    """Return a line for each variable or file entry that cannot apply to a program's transport.
+
+    Args:
+        replaced: The keys of the options that the transport replaces.
+        options: The options whose variables count.
+    """
+    if not replaced:
+        return []
+    return [
+        f"{source} is ignored, because the transport argument replaces the member's sockets"
+        for source, key, _ in _values_of_environment(options, with_file=True)
+        if key in replaced
+    ]
+
+
+def _values_of_environment(
+    options: Sequence[Option], *, with_file: bool
+) -> list[_EnvironmentValue]:
+    """Return the values that the variables would give, and optionally those of their file."""
+    found = [value for option in options for value in _values_of_variable(option)]
+    if with_file:
+        # Where a variable overrides an entry of the file, only the variable counts.
+        in_variables = {value.key for value in found}
+        found += [value for value in _values_of_file(options) if value.key not in in_variables]
+    return found
 
 
 def _values_of_variable(option: Option) -> list[_EnvironmentValue]:

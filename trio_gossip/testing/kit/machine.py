@@ -1,6 +1,6 @@
 """One call of ``open_member`` on a simulated network; see ``_runtime/stand_in.py``.
 
-The kit replaces only the sockets, the files, the clock and the signals. A process that has a host
+The kit replaces only the transport, the files, the clock and the signals. A process that has a host
 of its own listens on one port there. On a shared host, it starts as in production.
 """
 
@@ -9,14 +9,17 @@ of its own listens on one port there. On a shared host, it starts as in producti
 from __future__ import annotations
 
 from datetime import UTC, datetime
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import attrs
 import trio
 
+from trio_gossip._bootstrap.ports import listen
 from trio_gossip._model.addresses import PORT_DEFAULT, Address, is_ip, parse_address
 from trio_gossip._model.config.settings import Config
 from trio_gossip._model.errors import ClusterStoppedError
+from trio_gossip._model.seeds import member_ports
 from trio_gossip._runtime.stand_in import TEST_MACHINE
 from trio_gossip._runtime.wall_clock import HOST_CLOCK
 from trio_gossip.testing.kit.hosts import check_name
@@ -38,7 +41,16 @@ START_SECONDS: Final = 0.001
 life from the clock, which must differ from that of its predecessor.
 """
 
-_REAL_IO: Final = ("snapshot", "control", "http", "tls_cert", "tls_key", "tls_ca", "tls_packets")
+_REAL_IO: Final = (
+    "transport",
+    "snapshot",
+    "control",
+    "http",
+    "tls_cert",
+    "tls_key",
+    "tls_ca",
+    "tls_packets",
+)
 
 
 class SimulatedMachine:
@@ -140,6 +152,10 @@ class SimulatedMachine:
         process.lacks_seeds = not arguments.get("join")
         found |= own_keys(name, process.keys)
         if self._host is not None:
+            if arguments.get("transport") is not None:
+                # The process takes a free port of the simulated host. It still counts as having its
+                # own transport, so that it does not search the host, just as in production.
+                found["transport"] = partial(listen, "0.0.0.0", member_ports())  # noqa: S104 - simulated
             # On a shared host, a process keeps its own addresses, and starts from the clock like a
             # real one unless it was given an incarnation (see ``START_SECONDS``).
             return found | {"incarnation": self._given["incarnation"]}
