@@ -15,6 +15,7 @@ from trio_gossip import (
     MemberFailed,
     MemberSuspected,
     MessageReceived,
+    PeerUnreachableError,
     Transport,
 )
 from trio_gossip_transports import EncryptedTransport, Key, Keyring
@@ -61,9 +62,13 @@ async def sealed(nursery):
     return SealedWorld(nursery)
 
 
-async def rotate(cluster, old, new):
+async def rotate(cluster, old, new, *, leaked=False):
     keys = cluster.keys
-    return [await soon(keys.install, new), await soon(keys.use, new), await soon(keys.remove, old)]
+    return [
+        await soon(keys.install, new),
+        await soon(keys.use, new),
+        await soon(keys.remove, old, leaked=leaked),
+    ]
 
 
 # -- complete rotations --------------------------------------------------------------------------
@@ -282,3 +287,54 @@ async def test_an_autosaving_keyring_saves_a_rotation_started_by_a_peer(sealed, 
     await soon(a.wait_member, "c")
     await rotate(a, OLD, NEW)
     assert Keyring.load(path).list() == (NEW,)
+
+
+# -- connections that were opened with the removed key ---------------------------------------------
+
+
+@pytest.mark.parametrize("leaked", [False, True])
+async def test_a_call_that_is_running_while_its_key_is_removed_gets_its_response(sealed, leaked):
+    a, b = await sealed.cluster("ab")
+    started = trio.Event()
+    removed = trio.Event()
+
+    async def slow(request):
+        started.set()
+        await removed.wait()
+        return b"done"
+
+    async def rotate_meanwhile():
+        await started.wait()
+        await rotate(a, OLD, NEW, leaked=leaked)
+        removed.set()
+
+    b.answers("slow")(slow)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(rotate_meanwhile)
+        assert await a.ask("b", "slow", b"", timeout=30) == b"done"
+
+
+async def calling(sealed):
+    """Return a member that has an open connection to the handler ``echo`` of ``b``."""
+    a, b = await sealed.cluster("ab")
+
+    async def echo(request):
+        return b"echo"
+
+    b.answers("echo")(echo)
+    await a.ask("b", "echo", b"")
+    return a
+
+
+async def test_a_connection_outlives_a_removal_with_a_grace_period(sealed):
+    a = await calling(sealed)
+    await rotate(a, OLD, NEW)
+    assert await a.ask("b", "echo", b"") == b"echo"
+
+
+async def test_the_next_call_breaks_a_connection_of_a_leaked_key_and_a_retry_succeeds(sealed):
+    a = await calling(sealed)
+    await rotate(a, OLD, NEW, leaked=True)
+    with pytest.raises(PeerUnreachableError):
+        await a.ask("b", "echo", b"")
+    assert await a.ask("b", "echo", b"") == b"echo"
