@@ -99,14 +99,14 @@ class ClusterKeys:
     async def remove(self, key: KeyLike, *, leaked: bool = False) -> KeyReport:
         """Remove a key from every member.
 
-        A member that is down during the change can still use the removed key to fetch the new keys,
-        if it returns within the keyring's grace period.
+        During the keyring's grace period, by default a day, anybody who has the removed key can
+        still join, and receives the new keys. That lets a member that was down catch up.
 
         Args:
             key: The key, or its id as four bytes or eight hexadecimal digits.
             leaked: The key is compromised, so revoke it without a grace period, even if it was
-                already removed with one. A member that was down must then be given the new keys by
-                hand.
+                already removed with one. A member that was down then needs a new key file, and
+                calls on open connections can fail; see :ref:`rotation`.
 
         Raises:
             KeyChangeError: The change was refused, because a member encrypts with the key or does

@@ -1,4 +1,4 @@
-"""Replace the key of a running cluster, from one of its members."""
+"""Replace the key of a running cluster, after somebody who could read it has left."""
 
 import trio
 
@@ -18,7 +18,8 @@ async def rotate(cluster: Cluster) -> None:
     await show("install")
     await cluster.keys.use(new)  # every member encrypts with the new key
     await show("use")
-    await cluster.keys.remove(old)
+    # Without leaked=True, anybody who has the old key could still join for a day.
+    await cluster.keys.remove(old, leaked=True)
     await show("remove")
 
 
