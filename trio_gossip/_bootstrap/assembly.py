@@ -9,6 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import attrs
+import trio
 
 from trio_gossip._api.cluster import create_cluster
 from trio_gossip._bootstrap.arguments import as_config_error
@@ -105,12 +106,12 @@ async def assemble(plan: MemberPlan, stop: StopRequest | None = None) -> AsyncGe
             locations = stack.enter_context(open_locations(plan.control, config.name))
             make_control = partial(Control, locations)
 
-        async with await _open_bare(plan, ports) as bare, security.wrap(bare) as transport:
-            bound = bare.local_address
+        async with await _secure(await _open_bare(plan, ports), security) as transport:
+            bound = transport.local_address
             if plan.advertise is not None:
                 address = parse_address(str(plan.advertise), default_port=bound.port)
                 config = attrs.evolve(config, advertise=address)
-            if config.wire != "native" and not may_be_seed(bare, ports, plan.seeds):
+            if config.wire != "native" and not may_be_seed(transport, ports, plan.seeds):
                 # Go programs keep dialling a port's previous owner, and would merge two clusters.
                 config = attrs.evolve(config, accept_joins=False)
 
@@ -132,3 +133,12 @@ async def _open_bare(plan: MemberPlan, ports: Sequence[int]) -> Transport:
         return await open_own_transport(plan.open_transport)
     advertise = plan.advertise or plan.config.advertise
     return await listen(plan.bind.host, ports, plan.seeds, plan.config.packet_bytes_max, advertise)
+
+
+async def _secure(bare: Transport, security: Security) -> Transport:
+    """Return the outermost transport, which closes ``bare``. After an error, ``bare`` is closed."""
+    try:
+        return security.wrap(bare)
+    except BaseException:
+        await trio.aclose_forcefully(bare)
+        raise

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 from inspect import isawaitable
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 import trio
 
@@ -60,7 +60,7 @@ async def open_own_transport(opener: Callable[[], object]) -> Transport:
     if not isinstance(opened, Transport):
         await _discard(opened)
         raise TypeError(f"{_EXPECTED}, but it returned {type(opened).__name__}")
-    return opened
+    return cast("Transport", opened)
 
 
 async def _discard(result: object) -> None:

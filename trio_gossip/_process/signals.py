@@ -65,10 +65,12 @@ class Block:
 
     Attributes:
         scope: The scope that SIGTERM cancels.
+        opening: The scope in which the transport is opened, which SIGTERM cancels too.
         finish_work: Awaited before the scope is cancelled. Set it once the member exists.
     """
 
     scope: trio.CancelScope = attrs.field(factory=trio.CancelScope)
+    opening: trio.CancelScope = attrs.field(factory=trio.CancelScope)
     finish_work: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
 
 
@@ -352,6 +354,7 @@ class _Handler:
     def cancel_next(self) -> None:
         """Cancel the newest remaining block."""
         if self.blocks:
+            self.blocks[-1].opening.cancel()
             self.blocks[-1].scope.cancel()
         else:
             self.all_ended.set()

@@ -6,6 +6,7 @@ marked as an expected error.
 
 # pyright: strict, reportUnnecessaryTypeIgnoreComment=true
 
+from functools import partial
 from typing import assert_type
 
 from trio_gossip import (
@@ -17,9 +18,11 @@ from trio_gossip import (
     MemberJoined,
     Question,
     StateChange,
+    Transport,
     open_member,
     start_member,
 )
+from trio_gossip_transports import EncryptedStatistics, SocketStatistics
 
 
 def double(number: int) -> float:
@@ -113,3 +116,17 @@ def misspell_imports() -> None:
     _ = trio_gossip.MemberJoind  # type: ignore[attr-defined]
     _ = trio_gossip.testing.GossipNetwrk  # type: ignore[attr-defined]
     _ = trio_gossip_transports.Keyrng  # type: ignore[attr-defined]
+
+
+async def open_counting(path: str) -> Transport[int]:
+    raise NotImplementedError(path)
+
+
+async def use_own_transport(opened: Transport[int]) -> None:
+    async with open_member("a") as on_sockets:
+        assert_type(on_sockets.statistics().transport, SocketStatistics | EncryptedStatistics)
+    async with open_member("a", transport=partial(open_counting, "a")) as on_own:
+        assert_type(on_own.statistics().transport, int | EncryptedStatistics)
+    assert_type(start_member("a", transport=partial(open_counting, "a")), BlockingCluster)
+    start_member("a", transport=opened)  # type: ignore[arg-type]
+    start_member("a", transport=open_counting)  # type: ignore[arg-type]
