@@ -311,7 +311,7 @@ async def test_the_encrypted_transport_wraps_the_tls_transport(files, keyring):
     inner = MemoryNetwork().transport("a")
     async with Security(settings, "a").wrap(inner) as transport:
         assert isinstance(transport, EncryptedTransport)
-        assert isinstance(transport._inner, TLSTransport)
+        assert isinstance(transport.inner, TLSTransport)
         assert (transport.accept_plain, transport.send_plain) == (True, True)
         assert transport._label == b"prod"
 

@@ -8,8 +8,9 @@ import trio.testing
 
 from tests.runtime.wrapping import WrappedTransport
 from tests.transports.encrypted_helpers import K1, K2, establish_sessions, sealing
+from trio_gossip.transport import DRAIN_BATCHES_MAX
 from trio_gossip_transports import EncryptedTransport, Key, Keyring, MemoryNetwork
-from trio_gossip_transports._encrypted.transport import DRAIN_BATCHES_MAX, LOG_INTERVAL_SECONDS
+from trio_gossip_transports._encrypted.transport import LOG_INTERVAL_SECONDS
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 

@@ -16,7 +16,14 @@ from trio_gossip._model.failures import DialFailure
 from trio_gossip._util.exports import exported_from
 from trio_gossip._util.logs import get_logger
 from trio_gossip._util.throttle import LogThrottle
-from trio_gossip.transport import DialError, Packet, Refused, Transport, abort_stream, nothing
+from trio_gossip.transport import (
+    DialError,
+    Packet,
+    Transport,
+    TransportWrapper,
+    abort_stream,
+    nothing,
+)
 from trio_gossip_transports._encrypted.sealing.base import Trouble
 from trio_gossip_transports._encrypted.sealing.memberlist import MemberlistSealer
 from trio_gossip_transports._encrypted.sealing.memberlist_cipher import label_header
@@ -33,21 +40,15 @@ from trio_gossip_transports._keyring.keyring import Keyring, KeyringError
 from trio_gossip_transports._keyring.store import KeyringStore
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Mapping
 
     from trio.abc import Stream
 
     from trio_gossip._model.addresses import Address
-    from trio_gossip._model.locator import Locator
     from trio_gossip_transports._encrypted.sealing.base import PacketSealer
 
 LABEL_BYTES_MAX: Final = 255
 """Maximum label length, as in memberlist. A longer label raises :exc:`ValueError`."""
-
-DRAIN_BATCHES_MAX: Final = 8
-"""Maximum number of batches without a valid packet that one read processes, so that a flood cannot
-stall the caller.
-"""
 
 PACKET_LIMIT_MIN: Final = 64
 """Minimum packet limit of the inner transport; the handshake needs 51 bytes. A lower limit raises
@@ -90,7 +91,7 @@ class EncryptedStatistics:
 
 
 @exported_from("trio_gossip_transports")
-class EncryptedTransport(Transport[EncryptedStatistics]):
+class EncryptedTransport(TransportWrapper[EncryptedStatistics]):
     """A wrapper that encrypts and authenticates all packets and streams with shared keys.
 
     All members of a cluster must use the same ``sealing`` format and the same ``label``. The
@@ -142,7 +143,7 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
             raise ValueError(f"sealing must be 'native' or 'memberlist', not {sealing!r}")
         self.accept_plain = as_boolean("accept_plain", accept_plain)
         self.send_plain = as_boolean("send_plain", send_plain)
-        self._inner = inner
+        super().__init__(inner)
         self._keyring = keyring
         self._store = KeyringStore(keyring, self._key_fault)
         self._label = label
@@ -161,36 +162,16 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
             )
         self._stream_counts: dict[str, int] = {}
         self._throttle = LogThrottle(LOG_INTERVAL_SECONDS)
-        self._is_closed = False
-
-    @property
-    def local_address(self) -> Address:
-        """Return the local address of the inner transport."""
-        return self._inner.local_address
-
-    @property
-    def advertise_address(self) -> Address:
-        """Return the advertised address of the inner transport."""
-        return self._inner.advertise_address
-
-    def address_for(self, peers: Sequence[Address], *, keep: bool) -> Address:
-        """Return the address that the inner transport advertises to ``peers``."""
-        return self._inner.address_for(peers, keep=keep)
 
     @property
     def packet_limit(self) -> int:
         """Return the inner limit minus 35 bytes, or minus 29 and the label header (memberlist)."""
-        return self._inner.packet_limit - self._sealer.overhead
+        return self.inner.packet_limit - self._sealer.overhead
 
     @property
     def keyring(self) -> KeyringStore | None:
         """Return the key store that :attr:`.Cluster.keys` manages, or None without a keyring."""
         return self._store if self._has_keys else None
-
-    @property
-    def locator(self) -> Locator | None:
-        """Return the locator of the inner transport."""
-        return self._inner.locator
 
     def _key_fault(self) -> str:
         """Return why remote key changes are refused, or an empty string if they are allowed.
@@ -204,7 +185,7 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
     @property
     def is_protected(self) -> bool:
         """Return whether encryption is currently enforced, or the inner transport is protected."""
-        return not (self.accept_plain or self.send_plain) or self._inner.is_protected
+        return not (self.accept_plain or self.send_plain) or self.inner.is_protected
 
     # -- datagrams ----------------------------------------------------------------------
 
@@ -215,36 +196,13 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
         if self._is_closed:  # a queued packet never reaches the inner transport's own check
             raise trio.ClosedResourceError
         if self.send_plain:
-            self._inner.send_packet(self._plain_header + data, address, peer_name)
+            self.inner.send_packet(self._plain_header + data, address, peer_name)
             return
         for sealed, to in self._sealer.seal(data, address, trio.current_time()):
-            self._inner.send_packet(sealed, to, peer_name)
+            self.inner.send_packet(sealed, to, peer_name)
 
-    async def receive_packets(self) -> list[Packet]:
-        """Wait for at least one authentic datagram, and return a batch of decrypted packets."""
-        while True:
-            received = await self._inner.receive_packets()
-            if not received:
-                return received  # an empty batch signals new refusals
-            packets = self._decrypt_batch(received)
-            # If the whole batch was invalid, keep reading without yielding. Each pass of the event
-            # loop runs other work, and during a flood the kernel drops what we do not read in time.
-            packets = packets or self.receive_packets_nowait()
-            if packets:
-                return packets
-
-    def receive_packets_nowait(self) -> list[Packet]:
-        """Return decrypted packets without waiting. See
-        :meth:`Transport.receive_packets_nowait`.
-        """
-        for _ in range(DRAIN_BATCHES_MAX):
-            batch = self._inner.receive_packets_nowait()
-            packets = self._decrypt_batch(batch)
-            if packets or not batch:
-                return packets
-        return []
-
-    def _decrypt_batch(self, packets: list[Packet]) -> list[Packet]:
+    def filter_packets(self, packets: list[Packet]) -> list[Packet]:
+        """Decrypt a batch, respond to its handshakes, and drop what is not authentic."""
         now = trio.current_time()
         opened: list[Packet] = []
         sealer = self._sealer
@@ -258,28 +216,20 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
                 self._log_throttled(str(source), trouble, now)
             opened += [Packet(payload, source) for payload in good]
             for answer, to in outgoing:
-                self._inner.send_packet(answer, to)
+                self.inner.send_packet(answer, to)
         return opened
-
-    def refusals_nowait(self) -> list[Refused]:
-        """Return the refusals of the inner transport."""
-        return self._inner.refusals_nowait()
 
     # -- streams ------------------------------------------------------------------------
 
-    async def open_stream(self, address: Address, peer_name: str | None = None) -> Stream:
-        """Open a stream and complete the handshake. See :meth:`Transport.open_stream`.
+    async def dial(
+        self, address: Address, peer_name: str | None, connected: Callable[[], None]
+    ) -> Stream:
+        """Open a stream and complete the handshake, calling ``connected`` before it.
 
         Raises:
             DialError: The peer has different keys or a different label, or does not encrypt.
             OSError: The inner transport could not open the stream.
         """
-        return await self.dial(address, peer_name, nothing)
-
-    async def dial(
-        self, address: Address, peer_name: str | None, connected: Callable[[], None]
-    ) -> Stream:
-        """Open a stream like :meth:`open_stream`, calling ``connected`` before the handshake."""
         if self.send_plain:
             return await self._open_plain(address, peer_name, connected)
         ring = self._keyring.snapshot
@@ -307,7 +257,7 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
     async def _open_plain(
         self, address: Address, peer_name: str | None, connected: Callable[[], None]
     ) -> Stream:
-        stream = await self._inner.dial(address, peer_name, connected)
+        stream = await self.inner.dial(address, peer_name, connected)
         try:
             if self._plain_header:
                 await stream.send_all(self._plain_header)
@@ -324,7 +274,7 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
     async def _open_sealed(
         self, address: Address, peer_name: str | None, connected: Callable[[], None]
     ) -> EncryptedStream:
-        inner = await self._inner.dial(address, peer_name, connected)
+        inner = await self.inner.dial(address, peer_name, connected)
         stream = self._wrap_stream(inner, str(address), accepted=False)
         try:
             await stream.do_handshake()
@@ -344,7 +294,7 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
 
     async def accept_stream(self) -> tuple[Stream, Address]:
         """Accept a stream. Its handshake runs on the first read or write."""
-        inner, source = await self._inner.accept_stream()
+        inner, source = await self.inner.accept_stream()
         return self._wrap_stream(inner, str(source), accepted=True), source
 
     def _wrap_stream(self, inner: Stream, peer: str, *, accepted: bool) -> EncryptedStream:
@@ -364,24 +314,15 @@ class EncryptedTransport(Transport[EncryptedStatistics]):
             )
         return EncryptedStream(inner, sealer, accepts_plain=accepts_plain, on_error=on_error)
 
-    # -- logging, statistics and closing ------------------------------------------------
+    # -- logging and statistics ---------------------------------------------------------
 
     def _log_throttled(self, peer: str, trouble: str, now: float) -> None:
         """Log a peer's error, at most once per ``LOG_INTERVAL_SECONDS`` for each kind."""
         if self._throttle.admits(trouble, now):
             _log.warning("%s %s", peer, trouble)
 
-    async def resolve(self, address: Address) -> list[Address]:
-        """Resolve ``address`` with the inner transport."""
-        return await self._inner.resolve(address)
-
     def statistics(self) -> EncryptedStatistics:
         """Return the counts of dropped packets and failed streams, by reason."""
         return EncryptedStatistics(
-            dict(self._sealer.counts), dict(self._stream_counts), self._inner.statistics()
+            dict(self._sealer.counts), dict(self._stream_counts), self.inner.statistics()
         )
-
-    async def aclose(self) -> None:
-        """Close the inner transport."""
-        self._is_closed = True
-        await self._inner.aclose()

@@ -11,7 +11,7 @@ from trio_gossip._model.booleans import as_boolean
 from trio_gossip._util.exports import exported_from
 from trio_gossip._util.logs import get_logger
 from trio_gossip._util.throttle import LogThrottle
-from trio_gossip.transport import DialError, Packet, Refused, Transport, nothing
+from trio_gossip.transport import DialError, Packet, Refused, Transport, TransportWrapper, nothing
 from trio_gossip_transports._tls.accept import TLSAccepter
 from trio_gossip_transports._tls.contexts import check_contexts, ends_of
 from trio_gossip_transports._tls.errors import HandshakeError, TLSFault
@@ -22,11 +22,9 @@ from trio_gossip_transports._tls.packets.pool import PacketPool, TLSPacketStatis
 
 if TYPE_CHECKING:
     import ssl
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Mapping
 
     from trio_gossip._model.addresses import Address
-    from trio_gossip._model.keystore import KeyStore
-    from trio_gossip._model.locator import Locator
     from trio_gossip_transports._tls.stream import TLSStream
 
 PACKET_LIMIT: Final = 1400
@@ -71,7 +69,7 @@ class TLSStatistics:
 
 
 @exported_from("trio_gossip_transports")
-class TLSTransport(Transport[TLSStatistics]):
+class TLSTransport(TransportWrapper[TLSStatistics]):
     """A wrapper that protects streams with mutual TLS 1.3. By default, datagrams stay unencrypted.
 
     To protect packets too, set ``packets="streams"``, or combine this wrapper with an
@@ -108,8 +106,7 @@ class TLSTransport(Transport[TLSStatistics]):
         if packets not in ("datagrams", "streams"):
             raise ValueError(f"packets must be 'datagrams' or 'streams', not {packets!r}")
         check_contexts(server_context, client_context)
-        self._inner = inner
-        self._is_closed = False
+        super().__init__(inner)
         self._pool: PacketPool | None = None
         self._alpn_protocols: tuple[str, ...] = ()
         if packets == "streams":
@@ -156,31 +153,7 @@ class TLSTransport(Transport[TLSStatistics]):
         """
         return self._expiry.warnings()
 
-    @property
-    def keyring(self) -> KeyStore | None:
-        """Return the key store of the inner transport."""
-        return self._inner.keyring
-
     # -- packets ------------------------------------------------------------------------
-
-    @property
-    def local_address(self) -> Address:
-        """Return the local address of the inner transport."""
-        return self._inner.local_address
-
-    @property
-    def advertise_address(self) -> Address:
-        """Return the advertised address of the inner transport."""
-        return self._inner.advertise_address
-
-    def address_for(self, peers: Sequence[Address], *, keep: bool) -> Address:
-        """Return the address that the inner transport advertises to ``peers``."""
-        return self._inner.address_for(peers, keep=keep)
-
-    @property
-    def locator(self) -> Locator | None:
-        """Return the locator of the inner transport."""
-        return self._inner.locator
 
     @property
     def packet_limit(self) -> int:
@@ -189,18 +162,18 @@ class TLSTransport(Transport[TLSStatistics]):
         With ``packets="streams"``, the limit is capped at 65,535, and is 1,400 if the inner
         transport has no datagrams.
         """
-        limit = self._inner.packet_limit
+        limit = self.inner.packet_limit
         return limit if self._pool is None else min(limit or PACKET_LIMIT, FRAME_BYTES_MAX)
 
     @property
     def is_protected(self) -> bool:
         """Return whether packets travel over TLS, or the inner transport protects them."""
-        return self._pool is not None or self._inner.is_protected
+        return self._pool is not None or self.inner.is_protected
 
     def send_packet(self, data: bytes, address: Address, peer_name: str | None = None) -> None:
         """Send a datagram unchanged or, with ``packets="streams"``, queue it for the peer."""
         if self._pool is None:
-            self._inner.send_packet(data, address, peer_name)
+            self.inner.send_packet(data, address, peer_name)
             return
         if len(data) > self.packet_limit:
             raise ValueError(f"packet has {len(data)} bytes; the limit is {self.packet_limit}")
@@ -211,22 +184,22 @@ class TLSTransport(Transport[TLSStatistics]):
     async def receive_packets(self) -> list[Packet]:
         """Wait for packets from the inner transport, or from the TLS packet connections."""
         if self._pool is None:
-            return await self._inner.receive_packets()
-        return await self._pool.inbox.receive()
+            received = await self.inner.receive_packets()
+        else:
+            received = await self._pool.inbox.receive()
+        return self.filter_packets(received) if received else received
 
     def receive_packets_nowait(self) -> list[Packet]:
         """Return received packets without waiting. See :meth:`Transport.receive_packets_nowait`."""
         if self._pool is None:
-            return self._inner.receive_packets_nowait()
-        return self._pool.inbox.receive_nowait()
+            received = self.inner.receive_packets_nowait()
+        else:
+            received = self._pool.inbox.receive_nowait()
+        return self.filter_packets(received) if received else received
 
     def refusals_nowait(self) -> list[Refused]:
         """Return the refusals of the inner transport, or of the TLS packet connections."""
-        return (self._inner if self._pool is None else self._pool).refusals_nowait()
-
-    async def resolve(self, address: Address) -> list[Address]:
-        """Resolve ``address`` with the inner transport."""
-        return await self._inner.resolve(address)
+        return (self.inner if self._pool is None else self._pool).refusals_nowait()
 
     # -- streams ------------------------------------------------------------------------
 
@@ -258,7 +231,7 @@ class TLSTransport(Transport[TLSStatistics]):
         protocols: tuple[str, ...],
         connected: Callable[[], None] = nothing,
     ) -> TLSStream:
-        inner = await self._inner.dial(address, peer_name, connected)
+        inner = await self.inner.dial(address, peer_name, connected)
         self._expiry.log_due_warnings()
         context = self._client_context
         try:
@@ -329,7 +302,7 @@ class TLSTransport(Transport[TLSStatistics]):
             ready=self._accepter.ready,
             reloads=self._reloads,
             packets=None if self._pool is None else self._pool.statistics(),
-            inner=self._inner.statistics(),
+            inner=self.inner.statistics(),
             certificate_ends=self._expiry.ends,
         )
 
@@ -341,7 +314,7 @@ class TLSTransport(Transport[TLSStatistics]):
             if self._pool is not None:
                 await self._pool.aclose()
         finally:
-            await self._inner.aclose()
+            await self.inner.aclose()
 
 
 def _count(faults: dict[str, int], error: HandshakeError) -> None:

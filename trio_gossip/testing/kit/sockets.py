@@ -20,6 +20,7 @@ from trio_gossip._model.locator import QUERY_PREFIX
 from trio_gossip._runtime.exposure import is_loopback
 from trio_gossip.testing.kit.routes import LOOPBACK
 from trio_gossip.testing.kit.wire import GatedStream, Wire
+from trio_gossip.transport import nothing
 from trio_gossip_transports._sockets.advertise import refresh_advertised
 
 if TYPE_CHECKING:
@@ -57,17 +58,16 @@ class HostWire(Wire):
         super().__init__(name, inner, network.trace, network._names, is_opaque=lambda: True)
         self._network = network
         self._host = host
-        self._local = Address(bound, self._inner.local_address.port)
+        self._local = Address(bound, self.inner.local_address.port)
         self._advertised = self._local
         if wanted.is_wildcard:
             self.address_for([], keep=False)
         else:
-            routes.bound[self._inner.local_address] = bound
+            routes.bound[self.inner.local_address] = bound
         self.respond: Callable[[bytes, str], bytes | None] | None = None
         self.get_labels: Callable[[], Labels] = lambda: (b"", b"")
         self.is_read = True
         self.test_run = b""
-        self._is_closed = False
 
     @property
     def local_address(self) -> Address:
@@ -104,8 +104,7 @@ class HostWire(Wire):
     async def aclose(self) -> None:
         """Release the port."""
         if not self._is_closed:  # another process may have the port by now
-            self._is_closed = True
-            self._routes.bound.pop(self._inner.local_address, None)
+            self._routes.bound.pop(self.inner.local_address, None)
         await super().aclose()
 
     def _can_reach(self, host: str) -> bool:
@@ -115,15 +114,18 @@ class HostWire(Wire):
         if self._can_reach(address.host):
             super()._send(data, address, peer_name)
 
-    async def open_stream(self, address: Address, peer_name: str | None = None) -> GatedStream:
+    async def dial(
+        self, address: Address, peer_name: str | None, connected: Callable[[], None]
+    ) -> GatedStream:
         """Open a stream. A socket that is bound to loopback reaches no other host."""
         if not self._can_reach(address.host):
             raise OSError(errno.EINVAL, "Invalid argument")
-        return await super().open_stream(address, peer_name)
+        return await super().dial(address, peer_name, connected)
 
-    def _record_deliveries(self, packets: list[Packet]) -> list[Packet]:
+    def filter_packets(self, packets: list[Packet]) -> list[Packet]:
+        """Respond to beacon queries, and pass the other packets on."""
         others: list[Packet] = []
-        for packet in super()._record_deliveries(packets):
+        for packet in super().filter_packets(packets):
             if self.respond is None or not packet.data.startswith(QUERY_PREFIX):
                 others.append(packet)
             elif (response := self.respond(packet.data, packet.source.host)) is not None:
@@ -163,7 +165,7 @@ class HostWire(Wire):
 
     async def connect(self, address: Address) -> GatedStream:
         """Open a stream."""
-        return await self.open_stream(address)
+        return await self.dial(address, None, nothing)
 
     @contextmanager
     def listen(self, port: int) -> Generator[Callable[[], Awaitable[trio.abc.Stream]]]:

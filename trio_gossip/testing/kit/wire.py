@@ -13,7 +13,7 @@ from trio_gossip.testing.kit.routes import Names
 from trio_gossip.transport import (
     Packet,
     Refused,
-    Transport,
+    TransportWrapper,
     abort_stream,
     send_nowait,
     watch_stream,
@@ -23,7 +23,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from trio_gossip.testing.trace import Trace
-    from trio_gossip_transports import MemoryStatistics, MemoryTransport
+    from trio_gossip_transports import (
+        MemoryStatistics,  # noqa: F401 - quoted in the base of Wire
+        MemoryTransport,
+    )
 
 
 class Gate:
@@ -149,7 +152,7 @@ _OUTCOMES: Final = {
 """The trace record to add when sending a packet increments each of these transport counters."""
 
 
-class Wire(Transport["MemoryStatistics"]):
+class Wire(TransportWrapper["MemoryStatistics"]):
     """A traced, pausable :class:`~trio_gossip_transports.MemoryTransport` for one process.
 
     Args:
@@ -172,37 +175,20 @@ class Wire(Transport["MemoryStatistics"]):
         names: Names | None = None,
         is_opaque: Callable[[], bool] = lambda: False,
     ) -> None:
+        super().__init__(inner)
+        self._memory = inner
+        """The inner transport, under its exact type."""
         self._is_opaque = is_opaque
         self._names = names or Names()
         self.gate = Gate()
         self._name = name
-        self._inner = inner
         self._trace = trace
         self._held: deque[tuple[bytes, Address, str | None]] = deque()
 
     @property
-    def local_address(self) -> Address:
-        """Return the host name and port."""
-        return self._inner.local_address
-
-    @property
-    def packet_limit(self) -> int:
-        """Return the maximum packet size in bytes."""
-        return self._inner.packet_limit
-
-    @property
-    def is_protected(self) -> bool:
-        """Return whether the wrapped transport is protected. Its traffic stays in this process."""
-        return self._inner.is_protected
-
-    @property
     def place(self) -> Address:
         """Return the name of the host, and the port."""
-        return self._inner.local_address
-
-    def statistics(self) -> MemoryStatistics:
-        """Return the wrapped transport's statistics."""
-        return self._inner.statistics()
+        return self._memory.local_address
 
     # -- pausing ------------------------------------------------------------------------
 
@@ -230,10 +216,10 @@ class Wire(Transport["MemoryStatistics"]):
             self._record("lose", address, "too many held")
 
     def _send(self, data: bytes, address: Address, peer_name: str | None) -> None:
-        before = self._inner.counted(_OUTCOMES)
+        before = self._memory.counted(_OUTCOMES)
         self._record("send", address, data)
-        self._inner.send_packet(data, address, peer_name)
-        after = self._inner.counted(_OUTCOMES)
+        self._memory.send_packet(data, address, peer_name)
+        after = self._memory.counted(_OUTCOMES)
         for (kind, text), old, new in zip(_OUTCOMES.values(), before, after, strict=True):
             if new != old:
                 self._record(kind, address, text)
@@ -242,49 +228,52 @@ class Wire(Transport["MemoryStatistics"]):
         """Wait for packets, and return them once the gate is open."""
         await self.gate.wait()
         try:
-            packets = await self._inner.receive_packets()
+            packets = await self._memory.receive_packets()
         finally:
             # Wait even if a timer cancelled the receive: a paused process sees its timers late.
             await self.gate.wait()
-        return self._record_deliveries(packets)
+        return self.filter_packets(packets)
 
     def receive_packets_nowait(self) -> list[Packet]:
         """Return the packets that have already arrived, or none while the member is paused."""
         return (
-            []
-            if self.gate.is_shut
-            else self._record_deliveries(self._inner.receive_packets_nowait())
+            [] if self.gate.is_shut else self.filter_packets(self._memory.receive_packets_nowait())
         )
 
-    def _record_deliveries(self, packets: list[Packet]) -> list[Packet]:
+    def filter_packets(self, packets: list[Packet]) -> list[Packet]:
+        """Record the delivery of each packet."""
         for data, source in packets:
             self._record("deliver", source, data)
         return packets
 
     def refusals_nowait(self) -> list[Refused]:
         """Return the addresses that refused a packet, or none while the member is paused."""
-        return [] if self.gate.is_shut else self._inner.refusals_nowait()
+        return [] if self.gate.is_shut else self._memory.refusals_nowait()
 
     # -- streams ------------------------------------------------------------------------
 
-    async def open_stream(self, address: Address, peer_name: str | None = None) -> GatedStream:
+    async def dial(
+        self, address: Address, peer_name: str | None, connected: Callable[[], None]
+    ) -> GatedStream:
         """Open a stream once the gate is open."""
         await self.gate.wait()
         self._record("dial", address, "")
         try:
-            stream = await self._inner.open_stream(address, peer_name)
+            stream = await self._memory.open_stream(address, peer_name)
         except OSError as error:
             self._record("note", address, f"not dialled: {type(error).__name__}")
             raise
         finally:
             await self.gate.wait()
-        return self._gated(stream, address, "opened")
+        gated = self._gated(stream, address, "opened")
+        connected()  # only now, because a paused process learns of nothing
+        return gated
 
     async def accept_stream(self) -> tuple[GatedStream, Address]:
         """Accept a stream once the gate is open. The peer's dial succeeds even while it is shut."""
         await self.gate.wait()
         try:
-            stream, source = await self._inner.accept_stream()
+            stream, source = await self._memory.accept_stream()
         finally:
             await self.gate.wait()
         # The source port is ephemeral, so leave it out of the trace.
@@ -298,12 +287,8 @@ class Wire(Transport["MemoryStatistics"]):
 
     async def resolve(self, address: Address) -> list[Address]:
         """Look up a name on the simulated name server."""
-        self._inner._check_open()  # pyright: ignore[reportPrivateUsage] - private to the package
-        return await self._names.resolve(self._inner.local_address.host, address)
-
-    async def aclose(self) -> None:
-        """Close the wrapped transport."""
-        await self._inner.aclose()
+        self._memory._check_open()  # pyright: ignore[reportPrivateUsage] - private to the package
+        return await self._names.resolve(self._memory.local_address.host, address)
 
     def _record(self, kind: str, other: Address, data: bytes | str) -> None:
         if not isinstance(data, str) and self._is_opaque():
