@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -18,6 +19,11 @@ if TYPE_CHECKING:
 _BURST_SECONDS: Final = 0.001
 """Seconds for which a generator that never waits may run before other tasks get their turn."""
 
+_WRITE_PASSES_MAX: Final = 16
+"""Passes of trio's loop for which a slow generator waits until its item is written. After that, the
+connection is taken to be blocked, and the generator continues while its window has room.
+"""
+
 
 def current_outlet(post: ToMember) -> Outlet:
     """Return the outlet of the current streaming handler, which reaches its member by ``post``."""
@@ -31,23 +37,54 @@ def current_outlet(post: ToMember) -> Outlet:
 async def send_items(items: AsyncGenerator[bytes, None]) -> None:
     """Send the items of the current handler under trio, and close its generator in this task."""
     outlet = current_outlet(trio.lowlevel.current_trio_token().run_sync_soon)
-    burst_ends = trio.current_time()
+    # The first item counts as slow, since nothing is known yet about the generator's pace.
+    burst_began = -math.inf
+    item_began = -math.inf
     try:
         async for item in items:
-            # Wait if the window is full. After a burst the wait ends at once, but lets other tasks
-            # run.
-            if not outlet.put(item) or trio.current_time() >= burst_ends:
-                # A cancel scope that is open at the `yield` must raise inside the generator,
-                # hence the shield. A cancelled call closes the outlet, which ends the wait.
-                with trio.CancelScope(shield=True):
-                    ready = trio.Event()
-                    outlet.wait(ready.set)
-                    await ready.wait()
-                if outlet.is_closed:
-                    break
-                burst_ends = trio.current_time() + _BURST_SECONDS
+            has_room = outlet.put(item)
+            now = trio.current_time()
+            if has_room and now < burst_began + _BURST_SECONDS:
+                item_began = now
+                continue
+            await _pause(outlet)
+            if now >= item_began + _BURST_SECONDS:
+                # The next item may take as long, without a checkpoint. This one must leave first.
+                await _write_now(outlet)
+            if outlet.is_closed:
+                break
+            burst_began = trio.current_time()
+            item_began = burst_began
     finally:
         await close_generator(items)
+
+
+async def _pause(outlet: Outlet) -> None:
+    """Let other tasks run, and wait if the window is full.
+
+    A cancel scope that is open at the ``yield`` must raise inside the generator, so this is
+    shielded. A cancelled call closes the outlet, which ends the wait.
+    """
+    if outlet.is_ready():
+        await trio.lowlevel.cancel_shielded_checkpoint()
+        return
+    with trio.CancelScope(shield=True):
+        ready = trio.Event()
+        outlet.wait(ready.set)
+        await ready.wait()
+
+
+async def _write_now(outlet: Outlet) -> None:
+    """Get the queued items to the transport, unless it is blocked. This is shielded too.
+
+    A socket takes them immediately. A stream without ``send_nowait``, such as one of TLS, needs
+    the connection's writer task, which takes a few passes of the loop.
+    """
+    outlet.flush()
+    for _ in range(_WRITE_PASSES_MAX):
+        if outlet.is_written:
+            return
+        await trio.lowlevel.cancel_shielded_checkpoint()
 
 
 async def close_generator(items: AsyncGenerator[object, None]) -> None:

@@ -15,10 +15,13 @@ from collections.abc import Callable
 from functools import partial
 from operator import call
 from struct import Struct
-from typing import Final, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from trio_gossip._model.errors import AnswerError
 from trio_gossip.codec import DecodeError
+
+if TYPE_CHECKING:
+    from trio_gossip.services._rpc.channel import Channel
 
 STREAM_WINDOW_BYTES: Final = 64 * 1024
 """Maximum bytes of a streaming call that are sent before its reader takes them. Beyond it, the
@@ -76,18 +79,27 @@ class Outlet(_End):
     Args:
         number: The call's number.
         item_max: The maximum bytes of an item.
+        channel: The call's connection.
         due: The connection's outlets that have new items.
         flush: Sends the items of those outlets.
     """
 
     def __init__(
-        self, number: int, item_max: int, due: deque[Outlet], flush: Callable[[], None]
+        self,
+        number: int,
+        item_max: int,
+        channel: Channel,
+        due: deque[Outlet],
+        flush: Callable[[], None],
     ) -> None:
         super().__init__(call, item_max)  # `post` calls directly, until the handler replaces it
         self.number = number
+        self._channel = channel
         self._due = due
         self._flush = flush
         self._is_due = False
+        self._batches_needed = 0
+        """The number of batches that the connection must write to complete the last ``flush``."""
         self._unsent = bytearray()
         # Totals in bytes: put by the handler, sent to the caller, and taken by its reader.
         self._produced = 0
@@ -116,6 +128,18 @@ class Outlet(_End):
             self._due.append(self)
             self.post(self._flush)
         return self.is_ready()
+
+    def flush(self) -> None:
+        """Pass the queued items to the connection now. Call this only in the member's thread."""
+        self._flush()
+        self._batches_needed = self._channel.batches
+        if self._channel.has_data:  # the writer has yet to take them, in its next batch
+            self._batches_needed += 1
+
+    @property
+    def is_written(self) -> bool:
+        """Return whether the items of the last ``flush`` have reached the transport."""
+        return self._channel.batches_written >= self._batches_needed
 
     def data_to_send(self) -> bytes:
         """Return the queued bytes that fit the window."""
