@@ -1,0 +1,31 @@
+"""A Quart-Trio application whose workers share notes for ten minutes."""
+
+from quart import abort, request
+from quart_trio import QuartTrio
+
+from trio_gossip import open_member
+
+app = QuartTrio(__name__)
+
+
+@app.while_serving
+async def run_member():
+    async with open_member(cluster="notes", env=True) as cluster:
+        app.notes = cluster.expiring("notes", ttl=600)
+        await cluster.wait_ready()
+        yield
+
+
+@app.put("/notes/<title>")
+async def write_note(title):
+    app.notes.set_json(title, await request.get_data(as_text=True))
+    await app.notes.flush()  # the next request may reach another worker
+    return "", 204
+
+
+@app.get("/notes/<title>")
+async def read_note(title):
+    text = app.notes.get_json(title)
+    if text is None:
+        abort(404)
+    return {"text": text}
