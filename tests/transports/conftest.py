@@ -9,7 +9,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-pytest.register_assert_rewrite("tests.transports.contract", "tests.transports.rules")
+pytest.register_assert_rewrite("trio_gossip.testing.contract")
 
 HERE = Path(__file__).parent
 

@@ -1,7 +1,5 @@
 """Helpers for the encryption tests: connected sealers, transports and keyrings."""
 
-from contextlib import asynccontextmanager
-
 import trio
 
 from trio_gossip import Address
@@ -92,21 +90,6 @@ def sealing(network, name, *keys, ring=None, label=b"", **options):
     return EncryptedTransport(network.transport(name), ring, label, **options)
 
 
-class Served(EncryptedTransport):
-    """A transport that reads each accepted stream, as a cluster does, so that dials complete."""
-
-    async def accept_stream(self):
-        stream, source = await super().accept_stream()
-        self.nursery.start_soon(self._shake, stream)
-        return stream, source
-
-    async def _shake(self, stream):
-        try:
-            await stream.do_handshake()
-        except (OSError, trio.BrokenResourceError, trio.ClosedResourceError):
-            """The test sees the error when it uses the stream."""
-
-
 async def establish_sessions(*transports):
     """Establish sessions between all transports, as their first packets would."""
     with trio.fail_after(10):
@@ -118,20 +101,3 @@ async def establish_sessions(*transports):
                     for each in transports:
                         got += [packet.data for packet in each.receive_packets_nowait()]
                     await trio.sleep(0.001)
-
-
-@asynccontextmanager
-async def served(*inner):
-    """Wrap ``inner`` in encrypted transports with established sessions."""
-    async with trio.open_nursery() as nursery:
-        transports = [Served(each, Keyring([K1]), b"label") for each in inner]
-        for each in transports:
-            each.nursery = nursery
-        try:
-            await establish_sessions(*transports)
-            yield transports
-        finally:
-            with trio.CancelScope(shield=True):
-                for each in transports:
-                    await each.aclose()
-            nursery.cancel_scope.cancel()

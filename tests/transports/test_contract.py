@@ -5,11 +5,12 @@ from contextlib import AsyncExitStack, asynccontextmanager
 import pytest
 import trio
 
-from tests.transports.contract import TransportContract, on_autojump_clock
-from tests.transports.encrypted_helpers import K1, served
+from tests.transports.encrypted_helpers import K1
 from tests.transports.example_wrapper import BlocklistTransport
 from tests.transports.sockets.helpers import LOOPBACK, needs_ipv6
 from tests.transports.tls_helpers import named, over
+from trio_gossip.testing import TransportContract
+from trio_gossip.testing.contract.base import rule
 from trio_gossip_transports import (
     EncryptedTransport,
     Keyring,
@@ -20,8 +21,15 @@ from trio_gossip_transports import (
 
 
 class OnSockets(TransportContract):
-    """The contract on two socket transports, optionally wrapped."""
+    """The contract on two socket transports, optionally wrapped.
 
+    It asks more of our transports than of others: long bursts, no packet before a test, and streams
+    that have carried no data.
+    """
+
+    seconds_max = 10.0
+    seconds_max_of_a_test = 30.0
+    buffered_packets = 128
     host = LOOPBACK
 
     async def open_inner(self):
@@ -39,11 +47,51 @@ class OnSockets(TransportContract):
             ]
             yield pair
 
+    async def introduce(self, left, right):
+        pass
+
+    async def finish_handshake(self, stream):
+        pass
+
+    async def connect(self, left, right):
+        accepted = []
+
+        async def accept():
+            stream, _source = await right.accept_stream()
+            await self.finish_handshake(stream)
+            accepted.append(stream)
+
+        with trio.fail_after(self.seconds_max):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(accept)
+                ours = await left.open_stream(right.local_address)
+        return ours, accepted[0]
+
+    @rule("statistics counts a sent packet.")
+    async def test_statistics_change_with_traffic(self, left, right):
+        before = repr(left.statistics())
+        left.send_packet(b"x", right.local_address)
+        await self.receive(right, 1)
+        assert left.statistics() is None or repr(left.statistics()) != before
+
+    @rule("The stream of a peer that has vanished is still accepted.")
+    async def test_abandoned_streams_are_accepted(self, left, right):
+        for _ in range(5):
+            async with self.open_pair() as (guest, _other):
+                ours = await guest.open_stream(right.local_address)
+                guest.send_packet(b"bye", right.local_address)
+                await trio.aclose_forcefully(ours)
+        with trio.fail_after(self.seconds_max):
+            for _ in range(5):
+                stream, _source = await right.accept_stream()
+                await trio.aclose_forcefully(stream)
+
 
 class InMemory(OnSockets):
     """The contract on a separate in-memory network for each test."""
 
     every_name_is_an_address = True
+    virtual_time = True
     latency = 0.0005
     network = None
     opened = 0
@@ -63,7 +111,6 @@ class TestIPv6(OnSockets):
     host = "::1"
 
 
-@on_autojump_clock
 class TestMemory(InMemory):
     pass
 
@@ -76,7 +123,6 @@ class TestMemoryWithChangingLatency(TestMemory):
     latency = (0.0, 0.0009)
 
 
-@on_autojump_clock
 class TestExampleWrapper(InMemory):
     def wrap(self, inner, name):
         return BlocklistTransport(inner, {"x"})
@@ -86,18 +132,18 @@ class TestExampleWrapper(InMemory):
 
 
 class Sealed(OnSockets):
-    """The contract for encrypted transports.
+    """The contract for encrypted transports, whose handshakes need the peer to take part."""
 
-    A dial completes only when the peer responds, so accepted streams must be read. One contract
-    test does not read them, and its dials are abandoned.
-    """
+    introduce = TransportContract.introduce
 
-    @asynccontextmanager
-    async def open_pair(self):
-        async with served(*await self.open_inner()) as pair:
-            yield pair
+    def wrap(self, inner, name):
+        return EncryptedTransport(inner, Keyring([K1]), b"label")
 
-    async def test_a_peer_that_vanishes_harms_nobody(self, left, right):
+    async def finish_handshake(self, stream):
+        await stream.do_handshake()
+
+    @rule("A stream that was abandoned during its handshake is accepted, and is broken.")
+    async def test_abandoned_streams_are_accepted(self, left, right):
         for _ in range(5):
             async with self.open_pair() as (guest, _other):
                 guest.send_packet(b"bye", right.local_address)
@@ -115,12 +161,10 @@ class TestSealedOnSockets(Sealed):
     pass
 
 
-@on_autojump_clock
 class TestSealedInMemory(Sealed, InMemory):
     pass
 
 
-@on_autojump_clock
 class TestMemberlist(InMemory):
     label = b"label"
 
@@ -142,7 +186,6 @@ class TestTLSOnSockets(OnSockets):
 
 
 @pytest.mark.long
-@on_autojump_clock
 class TestTLSInMemory(InMemory):
     wrap = TestTLSOnSockets.wrap
 
@@ -158,17 +201,14 @@ class PacketsOverTLS(OnSockets):
     def wrap(self, inner, name):
         return over(inner, name)
 
-    @asynccontextmanager
-    async def open_pair(self):
-        async with super().open_pair() as (left, right):
-            if self.is_warm:
-                left.send_packet(b"warm", right.local_address)
-                await self.receive(right, 1)
-            yield left, right
+    async def introduce(self, left, right):
+        if self.is_warm:
+            left.send_packet(b"warm", right.local_address)
+            await self.receive(right, 1)
 
-    async def test_a_flood_does_not_starve_other_tasks(self):
+    def test_a_flood_does_not_starve_other_tasks(self):
         self.is_warm = True
-        await super().test_a_flood_does_not_starve_other_tasks()
+        super().test_a_flood_does_not_starve_other_tasks()
 
 
 @pytest.mark.long
@@ -177,6 +217,5 @@ class TestPacketsOverTLSOnSockets(PacketsOverTLS):
 
 
 @pytest.mark.long
-@on_autojump_clock
 class TestPacketsOverTLSInMemory(PacketsOverTLS, InMemory):
     pass

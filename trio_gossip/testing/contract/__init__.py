@@ -1,0 +1,1 @@
+"""The conformance suite for transports. It imports neither pytest nor any transport."""
