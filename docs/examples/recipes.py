@@ -1,6 +1,7 @@
 """Replacements for some uses of Redis, on asyncio. The page "Coming from Redis" explains them."""
 
 import asyncio
+import hashlib
 import hmac
 import logging
 import os
@@ -110,6 +111,42 @@ def serve_rate_limit(cluster, requests, seconds):
 async def is_allowed(cluster, client):
     async with asyncio.timeout(1):
         return await cluster.ask_owner_json(client, "rate-limit", client)
+
+
+def hash_key(text):
+    """Return a key of 64 bytes for any text, even one that is not valid Unicode."""
+    return hashlib.sha256(text.encode(errors="surrogatepass")).hexdigest()
+
+
+CODE_SECONDS = 600
+
+
+def serve_codes(cluster):
+    """Redeem the codes that this member owns. Call this once on each member."""
+    codes = cluster.expiring("codes", ttl=CODE_SECONDS)
+
+    @cluster.answers_json("redeem")
+    async def redeem(key):
+        user = codes.get_json(key)
+        if user is None:
+            return None  # without a deletion, which would take a record for each made-up code
+        codes.delete(key)  # no await since the read, so no other call came between
+        await codes.flush(timeout=1)  # the next owner must know, in case this one crashes
+        return user
+
+
+async def issue_code(cluster, user):
+    codes = cluster.expiring("codes", ttl=CODE_SECONDS)
+    code = secrets.token_urlsafe()
+    codes.set_json(hash_key(code), user)
+    await codes.flush(timeout=1)  # the owner must have the code before the client does
+    return code
+
+
+async def redeem_code(cluster, code):
+    """Return the code's user, or None if the code is unknown, used or expired."""
+    key = hash_key(code)
+    return await cluster.ask_owner_json(key, "redeem", key, timeout=5)
 
 
 def serve_thumbnails(cluster, make_thumbnail):

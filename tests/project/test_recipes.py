@@ -8,6 +8,7 @@ from unittest.mock import Mock
 import pytest
 import recipes
 import revoke_token
+import trio
 
 from trio_gossip import LocalProtocolError, MemberGoneError, PeerUnreachableError, open_member
 from trio_gossip.testing import AsyncioNetwork
@@ -220,6 +221,71 @@ def test_the_script_fails_unless_it_has_reached_a_member(monkeypatch, fault):
         revoke_token, "open_member", lambda **options: open_member(join=["web"], **options)
     )
     network.run(main)
+
+
+async def race(members, redeem, code):
+    """Redeem a code on all members at once, and return the results of those that have won."""
+    results = []
+
+    async def attempt(member):
+        results.append(await redeem(member, code))
+
+    async with trio.open_nursery() as nursery:
+        for member in members:
+            nursery.start_soon(attempt, member)
+    return [result for result in results if result]
+
+
+async def test_a_raced_delete_has_several_winners_and_the_recipe_for_codes_has_one(gossip_network):
+    async def delete(member, code):
+        return member.expiring("codes", ttl=recipes.CODE_SECONDS).delete(recipes.hash_key(code))
+
+    async with gossip_network.clusters(*NAMES) as members:
+        for member in members:
+            recipes.serve_codes(member)
+        for issuer in members:
+            code = await recipes.issue_code(issuer, "ann")
+            assert len(await race(members, delete, code)) > 1
+            code = await recipes.issue_code(issuer, "ann")
+            assert await race(members * 2, recipes.redeem_code, code) == ["ann"]
+
+
+@pytest.mark.long
+@STOPS
+def test_a_used_code_stays_used_when_its_owner_stops(stop):
+    async def test(network, caller):
+        code = await recipes.issue_code(caller, "ann")
+        first_owner = owner(caller, recipes.hash_key(code))
+        assert await recipes.redeem_code(caller, code) == "ann"
+        await getattr(network, stop)(first_owner)
+        await network.run_for(10)
+        assert await recipes.redeem_code(caller, code) is None
+
+    play(recipes.serve_codes, test)
+
+
+@pytest.mark.long
+async def test_each_side_of_a_partition_can_redeem_the_same_code(gossip_network):
+    async with gossip_network.clusters("a", "b", "c", "d") as members:
+        for member in members:
+            recipes.serve_codes(member)
+        code = await recipes.issue_code(members[0], "ann")
+        with gossip_network.partition(["a", "b"], ["c", "d"]):
+            await gossip_network.run_for(30)
+            assert await race(members, recipes.redeem_code, code) == ["ann", "ann"]
+
+
+async def test_deleting_a_missing_key_takes_a_record_but_a_made_up_code_takes_none(gossip_network):
+    async with gossip_network.cluster("a") as a:
+        recipes.serve_codes(a)
+        for code in ("", "made-up", "\ud800", "x" * 1000):
+            assert await recipes.redeem_code(a, code) is None
+        (usage,), _ = a._expiring_usage()
+        assert usage.records == 0
+
+        assert not a.expiring("codes", ttl=recipes.CODE_SECONDS).delete("made-up")
+        (usage,), _ = a._expiring_usage()
+        assert usage.records == 1
 
 
 async def test_a_window_that_ends_between_the_two_reads_starts_a_new_one():
