@@ -39,7 +39,8 @@ def expiring_streams(data):
         me.wait(PAUSES[op >> 3 & 3])
     assert all(slot_untrusted(row) == slot for slot, row in replica.rows.items())
     assert replica.size == sum(map(len, replica.rows.values()))
-    assert sum(each.keys for each in replica.usage.values()) == len(replica.shown)
+    assert sum(each.keys for each in replica.usage.values()) == replica.live_keys
+    assert replica.shown.keys() == replica.usage.keys()
     me.set("k", b"last")
     assert me.get("k") == b"last"
 

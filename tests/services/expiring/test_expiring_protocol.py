@@ -266,6 +266,28 @@ def test_watchers_see_a_key_again_when_a_fast_clock_is_corrected() -> None:
         assert a.replica.take_changes() == ({}, {"m\0k": change})
 
 
+def test_listing_a_map_reads_only_its_own_live_rows() -> None:
+    a = Peer()
+    row = a.set("k")
+    a.set("expired", ttl=1)
+    a.set("deleted", None)
+    a.replica.write("other\0k", b"v", TTL, TTL, a.wall_ms())
+    a.wait(2)
+    assert a.replica.rows_to_list("m", a.wall_ms()) == a.replica.shown_in("m") == {"m\0k": row}
+    assert a.replica.rows_to_list("unknown", a.wall_ms()) == {}
+    a.wait(TTL)
+    a.wait(SKEW)
+    assert a.replica.shown == {}
+
+
+def test_a_key_is_listed_again_as_soon_as_a_fast_clock_is_corrected() -> None:
+    a = Peer()
+    row = a.set("k", ttl=5)
+    a.wait(10)
+    a.now = 0
+    assert a.replica.rows_to_list("m", a.wall_ms()) == {"m\0k": row}
+
+
 def newcomer() -> Peer:
     peer = Peer("new")
     peer.says = MemberReport.BEHIND

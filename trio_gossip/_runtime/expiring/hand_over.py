@@ -60,7 +60,7 @@ class DrainExpiring:
             has_heir = await self._hand_over()
             is_kept = has_heir or self._mesh.is_stored()
             # Only live keys are worth a warning, and only if no earlier flush has covered them.
-            if not is_kept and replica.shown and self.count():
+            if not is_kept and replica.live_keys and self.count():
                 self._warn_of_last_copy()
         self._flushed_writes = writes
 
@@ -69,7 +69,7 @@ class DrainExpiring:
         logger.warning(
             "no member that keeps running has confirmed the expiring keys, so they may be lost"
             " (keys: %d). To keep them, pass a file as store= (--store for an agent)",
-            len(self._mesh.replica.shown),
+            self._mesh.replica.live_keys,
         )
 
     async def _hand_over(self) -> bool:

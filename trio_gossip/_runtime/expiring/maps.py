@@ -96,8 +96,8 @@ class ExpiringMaps:
 
     def items(self, name: str, prefix: str) -> list[tuple[str, str, bytes]]:
         """Return the writer, key and value of the keys that start with ``prefix``, by key."""
-        rows = self._rows.copy()  # another thread may write meanwhile
-        return _live_items(rows, name, prefix, self.mesh.wall_ms())
+        now_ms = self.mesh.wall_ms()
+        return _live_items(self._replica.rows_to_list(name, now_ms), name, prefix, now_ms)
 
     def usage(self) -> dict[str, Usage]:
         """Return the usage of each map that has records."""
@@ -143,7 +143,7 @@ class ExpiringMaps:
         with self._replica.lock:
             self._replica.collect(self.mesh.wall_ms())
             self.push()
-            shown = self._replica.shown.copy()
+            shown = self._replica.shown_in(name)
         changes = self._watchers.add(name, prefix, ())
         for writer, key, value in _live_items(shown, name, prefix, now_ms=0):
             changes.publish(("", key), StateChange(writer, key, value))

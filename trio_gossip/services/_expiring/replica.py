@@ -101,7 +101,7 @@ class Replica:
 
     Attributes:
         rows: The rows by slot. A change is one assignment, so reading needs no lock.
-        shown: The rows that are live as far as watchers know.
+        shown: For each map that has records, the rows that are live as far as watchers know.
         usage: The usage of each map that has records, by its name.
         size: The bytes of all rows.
         writes: The number of local writes so far.
@@ -126,7 +126,7 @@ class Replica:
         self.writes = 0
         self.kept: Callable[[str, bytes], None] = ignore
         self.dropped: Callable[[str, bytes], None] = ignore
-        self.shown: dict[str, bytes] = {}
+        self.shown: defaultdict[str, dict[str, bytes]] = defaultdict(dict)
         self._clock = HybridClock(skew_ms)
         self._terms: defaultdict[int, dict[str, int]] = defaultdict(dict)
         """For each bucket and slot, the row's *term* in the sum that is the bucket's digest.
@@ -274,7 +274,9 @@ class Replica:
 
     def _account(self, slot: str, shown: bytes | None, more_records: int, more_bytes: int) -> None:
         """Set the row that watchers see in a slot, or None, and add to the usage of its map."""
-        was_shown = self.shown.pop(slot, None)
+        name = slot.partition("\0")[0]
+        shown_rows = self.shown[name]
+        was_shown = shown_rows.get(slot)
         # Several changes of a slot merge into one, which starts from what watchers were last told.
         if slot in self._changed:
             last_told, _ = self._changed[slot]
@@ -282,23 +284,41 @@ class Replica:
             last_told = was_shown
         self._changed[slot] = last_told, shown
         if shown is not None:
-            self.shown[slot] = shown
+            shown_rows[slot] = shown  # in one step, because listing a map takes no lock
         elif hidden := self.rows.get(slot):  # None if the row has been dropped
             # If the clock is set back before this deadline, `collect` has to show the row again.
             _stamp, deadline_ms, _keep_ms, _, _, _ = HEAD.unpack_from(hidden)
             self._hidden_ms = max(self._hidden_ms, deadline_ms)
+            shown_rows.pop(slot, None)
 
-        name = slot.partition("\0")[0]
         usage = self.usage[name]
-        if was_shown is None and shown is not None:
-            usage.keys += 1
-        elif was_shown is not None and shown is None:
-            usage.keys -= 1
+        usage.keys = len(shown_rows)
         usage.records += more_records
         usage.bytes += more_bytes
         self.size += more_bytes
         if not usage.records:  # or the name of every map that ever had a key would stay
             del self.usage[name]
+            del self.shown[name]
+
+    def _is_shown(self, slot: str) -> bool:
+        """Return whether watchers know the value of a slot that has a row."""
+        return slot in self.shown[slot.partition("\0")[0]]
+
+    def shown_in(self, name: str) -> dict[str, bytes]:
+        """Return a copy of a map's shown rows. This needs no lock."""
+        return self.shown.get(name, {}).copy()
+
+    def rows_to_list(self, name: str, now_ms: float) -> dict[str, bytes]:
+        """Return a copy of some rows that include all live ones of a map. This needs no lock."""
+        if now_ms < self._hidden_ms:  # the clock was set back, and `collect` has yet to notice
+            return self.rows.copy()
+        return self.shown_in(name)
+
+    @property
+    def live_keys(self) -> int:
+        """Return the number of shown rows in all maps."""
+        with self.lock:
+            return sum(map(len, self.shown.values()))
 
     def take_changes(self) -> tuple[dict[str, bytes], Changed]:
         """Return the rows written locally since the last call, and all changes since then."""
@@ -322,7 +342,7 @@ class Replica:
     def _next_stage_ms(self, slot: str) -> int:
         """Return the wall time at which a shown row is hidden, or a hidden one is dropped."""
         _stamp, deadline_ms, keep_ms, _, _, _ = HEAD.unpack_from(self.rows[slot])
-        return int(deadline_ms if slot in self.shown else keep_ms + self.skew_ms)
+        return int(deadline_ms if self._is_shown(slot) else keep_ms + self.skew_ms)
 
     @property
     def due_ms(self) -> float:
@@ -343,7 +363,7 @@ class Replica:
                 _due_ms, slot = heappop(self._timers)
                 if slot not in self.rows or self._next_stage_ms(slot) > now_ms:
                     continue  # the timer is that of a row which has been replaced since
-                if slot in self.shown:
+                if self._is_shown(slot):
                     self._account(slot, None, 0, 0)
                     heappush(self._timers, (self._next_stage_ms(slot), slot))
                 else:
@@ -354,11 +374,11 @@ class Replica:
 
     def _show_again(self, now_ms: float) -> None:
         """Tell watchers of the keys that can be read again, because the clock was set back."""
-        self._hidden_ms = int(now_ms)
         for slot, row in self.rows.items():
-            if slot not in self.shown and value_of(row, now_ms) is not None:
+            if not self._is_shown(slot) and value_of(row, now_ms) is not None:
                 self._account(slot, row, 0, 0)
                 heappush(self._timers, (self._next_stage_ms(slot), slot))
+        self._hidden_ms = int(now_ms)  # last, because rows_to_list reads it without the lock
 
     # -- comparisons ----------------------------------------------------------------------
 
