@@ -204,9 +204,8 @@ def test_reads_and_writes_do_not_wait_for_the_members_thread():
 
 
 @pytest.mark.long
-async def test_the_metrics_show_each_map_and_warn_before_the_limit(gossip_network, monkeypatch):
-    monkeypatch.setattr("trio_gossip.services._expiring.replica.RECORDS_MAX", 10)
-    async with gossip_network.clusters("a", "b") as (a, b):
+async def test_the_metrics_show_each_map_and_warn_before_the_limit(gossip_network):
+    async with gossip_network.clusters("a", "b", expiring_records_max=10) as (a, b):
         keys = a.expiring("m", ttl=60)
         b.expiring("empty", ttl=60)
         for number in range(9):

@@ -179,9 +179,8 @@ async def test_a_logout_counts_on_a_worker_that_lacks_the_session(gossip_network
         assert [recipes.get_user(member, session_id) for member in (a, b)] == [None, None]
 
 
-async def test_a_logout_ends_its_session_even_if_the_maps_are_full(gossip_network, monkeypatch):
-    monkeypatch.setattr("trio_gossip.services._expiring.replica.RECORDS_MAX", 1)
-    async with gossip_network.cluster("a") as a:
+async def test_a_logout_ends_its_session_even_if_the_maps_are_full(gossip_network):
+    async with gossip_network.cluster("a", expiring_records_max=1) as a:
         session_id = await recipes.log_in(a, "ann")
         with pytest.raises(LocalProtocolError, match="no room"):
             await recipes.log_out(a, session_id)

@@ -154,8 +154,8 @@ class DiagnosticsMixin:
 
         Returns:
             A pair of ``"refused"``, ``"cut off"``, ``"hard to reach"``, ``"not saving"``,
-            ``"refusing"``, ``"alone"``, ``"skipping"``, ``"wrong clock"`` or ``"slow"``, and a
-            sentence of advice. See :ref:`kinds-of-trouble`.
+            ``"refusing"``, ``"alone"``, ``"skipping"``, ``"wrong clock"``, ``"no room"`` or
+            ``"slow"``, and a sentence of advice. See :ref:`kinds-of-trouble`.
         """
         for kind, advice in self._troubles().items():
             if advice:
@@ -204,6 +204,7 @@ class DiagnosticsMixin:
             "alone": describe_silence(silent_seeds) if silent_seeds else "",
             "skipping": self._describe_skipped(),
             "wrong clock": self._describe_clocks(),
+            "no room": driver.expiring.describe_shortage(),
             "slow": slow,
         }
 

@@ -25,7 +25,6 @@ import time
 from collections import Counter
 from datetime import timedelta
 from itertools import count
-from unittest.mock import patch
 
 import attrs
 import trio
@@ -102,6 +101,7 @@ class History:
     """
 
     def __init__(self, network, nursery, rng, store):
+        self.settings = {}
         self.network, self.nursery, self.rng = network, nursery, rng
         self.store = store
         self.stores = dict.fromkeys(HOSTS, self.store)
@@ -195,7 +195,9 @@ class History:
         self.note(f"start {worker}")
 
         async def main(_):
-            async with open_member(join=seeds, store=self.stores[host]) as worker.member:
+            async with open_member(
+                join=seeds, store=self.stores[host], **self.settings
+            ) as worker.member:
                 await worker.member.wait_ready()
                 self.note(f"{worker} is ready")
                 self.judge([worker], "just ready")
@@ -454,12 +456,12 @@ def play(seed, *, steps=2, last=None, stores=(None, "gossip.db"), kind=History):
     async def main():
         async with trio.open_nursery() as nursery:
             history = kind(network, nursery, rng, rng.choice(stores))
+            history.settings["expiring_records_max"] = LIMIT
             await history.play(steps, last)
             nursery.cancel_scope.cancel()
         return history
 
-    with patch("trio_gossip.services._expiring.replica.RECORDS_MAX", LIMIT):
-        return network.run(main)
+    return network.run(main)
 
 
 def main(first, number, play=play):

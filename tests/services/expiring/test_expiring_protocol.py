@@ -10,7 +10,6 @@ import pytest
 from trio_gossip import LocalProtocolError
 from trio_gossip.codec import DecodeError
 from trio_gossip.services._expiring import channels
-from trio_gossip.services._expiring import replica as limits
 from trio_gossip.services._expiring.channels import (
     COMPARE,
     ComparisonPhase,
@@ -21,19 +20,22 @@ from trio_gossip.services._expiring.channels import (
 from trio_gossip.services._expiring.intake import COMPARE_SECONDS, Intake
 from trio_gossip.services._expiring.patience import PeerStanding
 from trio_gossip.services._expiring.replica import EXPIRED_MAX, Replica, Usage
+from trio_gossip.services._expiring.room import Limits
 from trio_gossip.services._expiring.rows import deadline_of, encode_row, value_of
 from trio_gossip.services._topics.wire import pack_batch
 
 TTL, SKEW = 600, 60
+LIMITS = Limits(records=131_072, bytes=128 * 1024 * 1024)
 
 
 class Peer:
     """A member with one map, whose clock is ``now`` seconds past a fixed date."""
 
-    def __init__(self, name: str = "a", now: float = 0.0) -> None:
+    def __init__(self, name: str = "a", now: float = 0.0, **limits: int) -> None:
         self.name, self.now, self.says = name, now, MemberReport(0)
         self.counted: list[str] = []
-        self.replica = Replica(name, 1000 * SKEW, nullcontext(), self.counted.append)
+        room = LIMITS._replace(**limits)
+        self.replica = Replica(name, 1000 * SKEW, room, nullcontext(), self.counted.append)
 
     def wall_ms(self) -> float:
         return 1000 * (1.7e9 + self.now)
@@ -147,23 +149,17 @@ def test_a_slow_clock_can_shorten_a_key_on_purpose() -> None:
     assert a.get("k") is None
 
 
-def test_a_fast_clock_neither_fills_the_map_nor_lengthens_other_keys(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(limits, "RECORDS_MAX", 4)
-    a, fast = Peer(), Peer("fast", 7200)
+def test_a_fast_clock_neither_fills_the_map_nor_lengthens_other_keys() -> None:
+    a, fast = Peer(records=4), Peer("fast", 7200)
     assert len(a.merge(*map(fast.set, range(4)))) == 2
     a.set("k", ttl=1)
     a.wait(1)
     assert a.get("k") is None
 
 
-@pytest.mark.parametrize(("limit", "size"), [("RECORDS_MAX", 2), ("BYTES_MAX", 74)])
-def test_a_full_replica_refuses_only_new_keys(
-    monkeypatch: pytest.MonkeyPatch, limit: str, size: int
-) -> None:
-    monkeypatch.setattr(limits, limit, size)
-    a = Peer()
+@pytest.mark.parametrize(("limit", "size"), [("records", 2), ("bytes", 74)])
+def test_a_full_replica_refuses_only_new_keys(limit: str, size: int) -> None:
+    a = Peer(**{limit: size})
     a.set(1)
     a.set(2)
     with pytest.raises(LocalProtocolError, match=f"the limit is {size} "):
@@ -227,11 +223,12 @@ def test_a_mark_waits_for_a_comparison_that_began_after_the_offer() -> None:
     assert (link.sender.acked, b.replica.rows) == (1, a.replica.rows)
 
 
-def test_a_rejection_is_reported_until_it_is_repaired(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_rejection_is_reported_until_it_is_repaired() -> None:
     (a := Peer()).set("k")
-    link = Link(a, Peer("b"))
+    b = Peer("b")
+    link = Link(a, b)
     for room, report in ((0, MemberReport.FULL), (1, MemberReport(0))):
-        monkeypatch.setattr(limits, "RECORDS_MAX", room)
+        b.replica.limits = LIMITS._replace(records=room)
         link.compare()
         link.sender.mark(1)
         link.settle()

@@ -125,6 +125,20 @@ OPTIONS: Final[tuple[Option, ...]] = (
         values.output_path,
         guesses="db database sqlite storage persist persistence state_file data_dir",
     ),
+    Option(
+        "expiring-records-max",
+        "NUMBER",
+        "Maximum number of records in all expiring maps, 131072 by default. Use the same value on"
+        " every member.",
+        values.integer,
+    ),
+    Option(
+        "expiring-bytes-max",
+        "BYTES",
+        "Maximum size of all expiring maps, 134217728 (128 MiB) by default. Use the same value on"
+        " every member.",
+        values.integer,
+    ),
     _choice(
         "log-level", LOG_LEVELS, "Minimum log level, warning by default.", is_for_programs=False
     ),

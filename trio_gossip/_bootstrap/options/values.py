@@ -87,12 +87,17 @@ def one_name(text: str) -> list[str]:
     return [unquoted(text)]
 
 
-def packet_size(text: str) -> int:
-    """Parse the maximum size of a UDP payload."""
+def integer(text: str) -> int:
+    """Parse a whole number."""
     try:
-        size = int(text)
+        return int(text)
     except ValueError:
         raise ValueError(f"{text!r} is not an integer") from None
+
+
+def packet_size(text: str) -> int:
+    """Parse the maximum size of a UDP payload."""
+    size = integer(text)
     if size not in _PACKET_SIZES:
         raise ValueError(f"{size} is not in the range {_PACKET_SIZES[0]} to {_PACKET_SIZES[-1]}")
     return size

@@ -67,6 +67,7 @@ class ExpiringMaps:
         self._rows = mesh.replica.rows
         self.push = mesh.push
         self.wrong_clocks = mesh.wrong_clocks
+        self.describe_shortage = mesh.describe_shortage
         self._readiness = readiness
         readiness.listeners.append(mesh.wake)
         drain = DrainExpiring(host, mesh, readiness)
@@ -182,7 +183,8 @@ class ExpiringMaps:
         for sender in senders:
             if MemberReport.FULL in sender.report:
                 raise LocalProtocolError(
-                    f"{sender.peer} has no room for this member's expiring keys"
+                    f"{sender.peer} has no room for this member's expiring keys: check that all"
+                    " members have the same expiring_records_max and expiring_bytes_max"
                 )
         if not senders and not await self._save(deadline):
             return (host.config.name,)

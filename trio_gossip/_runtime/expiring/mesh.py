@@ -26,10 +26,12 @@ from trio_gossip.codec._services import (
     EXPIRING_SERVICE,
     supports,
 )
+from trio_gossip.engine.outputs import Remark
 from trio_gossip.services._expiring.channels import MemberReport, Receiver, Sender, take_batch
 from trio_gossip.services._expiring.intake import Intake
 from trio_gossip.services._expiring.patience import PeerStanding
 from trio_gossip.services._expiring.replica import Changed, Replica
+from trio_gossip.services._expiring.room import Limits
 from trio_gossip.services._state.catch_up import PATIENCE_SECONDS, STALL_SECONDS
 from trio_gossip.services._state.store import ignore
 
@@ -93,8 +95,10 @@ class Mesh(Feature):
         self._wall = wall
         self._readiness = readiness
         self._changed = changed
-        skew_ms = int(1000 * host.config.state_clock_skew)
-        self.replica = Replica(host.config.name, skew_ms, threading.RLock(), host.bump)
+        config = host.config
+        skew_ms = int(1000 * config.state_clock_skew)
+        limits = Limits(config.expiring_records_max, config.expiring_bytes_max)
+        self.replica = Replica(config.name, skew_ms, limits, threading.RLock(), host.bump)
         self.senders: dict[str, Sender] = {}
         self.progress = trio.lowlevel.ParkingLot()
         self.incapable: set[str] = set()
@@ -140,6 +144,17 @@ class Mesh(Feature):
         """Return the peers whose clocks differ from this member's. Any thread may call this."""
         receivers = self._intake.receivers.copy()
         return sorted(name for name, receiver in receivers.items() if receiver.is_skewed)
+
+    def describe_shortage(self) -> str:
+        """Return the advice for a member that lacks keys for want of room, or an empty string."""
+        if not self.replica.shortage.lasts_at(self.wall_ms()):
+            return ""
+        limits = self.replica.limits
+        return (
+            "this member had no room for some expiring keys of its peers or its store, and cannot"
+            f" read them; raise expiring_records_max ({limits.records}) or expiring_bytes_max"
+            f" ({limits.bytes}), to the same values on all members"
+        )
 
     def push(self) -> None:
         """Send the new local writes, and pass all changes on to the watchers."""
@@ -203,6 +218,8 @@ class Mesh(Feature):
             replica.collect(self.wall_ms())
             self.push()
             self._check_peers()
+            if shortage := self.describe_shortage():
+                host.remark(Remark("expiring room", shortage))
             self._skip_stalled()
             self._planned_expiry_ms = replica.due_ms
             until_expiry = (self._planned_expiry_ms - self.wall_ms()) / 1000

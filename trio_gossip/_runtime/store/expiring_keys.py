@@ -20,8 +20,14 @@ def add_expiring_keys(mesh: Mesh, keeper: Keeper) -> None:
     replica = mesh.replica
 
     def load(rows: list[Row], is_running: bool) -> None:
+        now_ms = mesh.wall_ms()
         # Rows whose time is over are loaded too, because dropping them removes them from the file.
-        replica.merge_untrusted((row for _, row in rows), mesh.wall_ms(), is_saved=True)
+        rejected = replica.merge_untrusted((row for _, row in rows), now_ms, is_saved=True)
+        # They must not keep other rows out, because the file offers each row only once.
+        while rejected and replica.due_ms <= now_ms:
+            replica.collect(now_ms)
+            rejected = replica.merge_untrusted(rejected, now_ms, is_saved=True)
+        replica.shortage.record(rejected)  # these stay in the file, for a start with higher limits
         mesh.push()
         if is_running and replica.rows:
             mesh.loaded()

@@ -395,6 +395,7 @@ class Receiver(_End):
     def _merge(self, batch: bytes) -> None:
         local = self._local
         rejected = local.replica.merge_untrusted(unpack_batch(batch), local.wall_ms())
+        local.replica.shortage.record(rejected)
         # The peer's flush is about its own writes, so the rows of other writers do not fail it.
         if self.peer in map(writer_of, rejected):
             self._last_started_at_rejection = self._last_started

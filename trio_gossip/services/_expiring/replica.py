@@ -23,6 +23,7 @@ import attrs
 
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip.engine._plane import SUM_MASK
+from trio_gossip.services._expiring.room import Limits, Shortage, Unit
 from trio_gossip.services._expiring.rows import (
     HEAD,
     STAMP_BYTES,
@@ -37,17 +38,6 @@ from trio_gossip.services._state.store import ignore
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
     from contextlib import AbstractContextManager
-
-RECORDS_MAX: Final = 131_072
-"""Maximum number of records in all expiring maps together. A deleted or expired key counts until a
-minute after its map's ttl. Writing a further key raises an error (``expiring_full``). A member
-accepts twice as many from its peers, because both sides of a partition may fill up.
-"""
-
-BYTES_MAX: Final = 128 * 1024 * 1024
-"""Maximum bytes of records in all expiring maps together. A write that needs more raises an error
-(``expiring_full``). A member accepts twice as much from its peers.
-"""
 
 EXPIRED_MAX: Final = 256
 """Maximum number of expiring keys that are reported to watchers or dropped in one step. The others
@@ -96,6 +86,7 @@ class Replica:
     Args:
         name: The local member's name.
         skew_ms: Milliseconds by which two clocks may differ.
+        limits: The room for all maps together.
         lock: Held during each change. It must be reentrant.
         bump: Increments a counter.
 
@@ -104,6 +95,7 @@ class Replica:
         shown: For each map that has records, the rows that are live as far as watchers know.
         usage: The usage of each map that has records, by its name.
         size: The bytes of all rows.
+        shortage: Whether rows are missing for lack of room. The caller of a merge records that.
         writes: The number of local writes so far.
         kept: Called with the slot and row of each record that has to be saved.
         dropped: Called with the slot and row of each record that is dropped without a replacement.
@@ -113,6 +105,7 @@ class Replica:
         self,
         name: str,
         skew_ms: int,
+        limits: Limits,
         lock: AbstractContextManager[object],
         bump: Callable[[str], None] = ignore,
     ) -> None:
@@ -120,9 +113,11 @@ class Replica:
         self.lock = lock
         self.bump = bump
         self.skew_ms = skew_ms
+        self.limits = limits
         self.rows: dict[str, bytes] = {}
         self.usage: defaultdict[str, Usage] = defaultdict(Usage)
         self.size = 0
+        self.shortage = Shortage(self.rows)
         self.writes = 0
         self.kept: Callable[[str, bytes], None] = ignore
         self.dropped: Callable[[str, bytes], None] = ignore
@@ -144,7 +139,7 @@ class Replica:
     @property
     def fullness(self) -> float:
         """Return the share of the nearer limit that is in use."""
-        return max(len(self.rows) / RECORDS_MAX, self.size / BYTES_MAX)
+        return max(len(self.rows) / self.limits.records, self.size / self.limits.bytes)
 
     def write(
         self, slot: str, value: bytes | None, ttl: float, map_ttl: float, now_ms: float
@@ -177,13 +172,10 @@ class Replica:
             keep_ms = max(stamp_ms + math.ceil(1000 * map_ttl), held_keep_ms)
             row = encode_row(slot, self._name, value or b"", (stamp, deadline_ms, keep_ms))
 
-            if limit := self._exceeded_limit(held, row, _LOCAL_SHARE):
+            if unit := self._exceeded_limit(held, row, _LOCAL_SHARE):
                 self.bump("expiring_full")
                 name = slot.partition("\0")[0]  # not the key, which may be a secret
-                raise LocalProtocolError(
-                    f"no room in the expiring map {name!r}: the limit is {limit} for all maps,"
-                    " and a deleted or expired key counts until its map's ttl has passed"
-                )
+                raise LocalProtocolError(self._describe_full(name, unit))
             self._put(slot, held, row, now_ms)
             self.kept(slot, row)
             self._written[slot] = row
@@ -228,19 +220,39 @@ class Replica:
                     self.kept(slot, row)
         return rejected
 
-    def _exceeded_limit(self, held: bytes | None, row: bytes, share: float) -> str | None:
-        """Name the limit that leaves no room for ``row`` in place of ``held``, if there is one.
+    def _exceeded_limit(self, held: bytes | None, row: bytes, share: float) -> Unit | None:
+        """Return the unit of the limit that leaves no room for ``row`` in place of ``held``.
 
-        Both limits are multiplied by ``share``.
+        Both limits are multiplied by ``share``. The result is None if the row fits.
         """
-        if held is None and len(self.rows) >= share * RECORDS_MAX:
-            return f"{RECORDS_MAX} records"
-        if self.size + len(row) - len(held or b"") <= share * BYTES_MAX:
+        if held is None and len(self.rows) >= share * self.limits.records:
+            return Unit.RECORDS
+        if self.size + len(row) - len(held or b"") <= share * self.limits.bytes:
             return None
         # A renewal or deletion always fits, even if its writer has a longer name.
         if held is not None and value_size_of(row) <= value_size_of(held):
             return None
-        return f"{BYTES_MAX} bytes"
+        return Unit.BYTES
+
+    def _describe_full(self, name: str, unit: Unit) -> str:
+        """Return the message for a write to the map ``name`` that a limit has refused."""
+        if unit is Unit.RECORDS:
+            limit = self.limits.records
+            taken = {map_name: usage.records for map_name, usage in self.usage.items()}
+        else:
+            limit = self.limits.bytes
+            taken = {map_name: usage.bytes for map_name, usage in self.usage.items()}
+        message = (
+            f"no room in the expiring map {name!r}: the limit is {limit} {unit} for all maps"
+            f" (expiring_{unit}_max)"
+        )
+        if taken:  # otherwise this one value is too large
+            largest = max(taken, key=taken.__getitem__)
+            message += (
+                f", of which the map {largest!r} has {taken[largest]}."
+                " A deleted or expired key counts until its map's ttl has passed"
+            )
+        return f"{message}. Raise the limit on all members"
 
     def _put(self, slot: str, held: bytes | None, row: bytes, now_ms: float) -> None:
         """Store a row in place of ``held``, and update the digest, the usage and the timers."""

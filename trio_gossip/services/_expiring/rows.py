@@ -92,6 +92,13 @@ def deadline_of(row: bytes) -> int:
     return deadline_ms
 
 
+def keep_ms_of(row: bytes) -> int:
+    """Return the wall time in milliseconds until which a row is kept."""
+    keep_ms: int
+    _stamp, _deadline_ms, keep_ms, _slot_end, _writer_end, _value_end = HEAD.unpack_from(row)
+    return keep_ms
+
+
 def writer_of(row: bytes) -> str:
     """Return the name of the member that wrote a row."""
     _stamp, _deadline_ms, _keep_ms, slot_end, writer_end, _value_end = HEAD.unpack_from(row)
