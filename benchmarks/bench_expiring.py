@@ -8,6 +8,7 @@ Shapes:
   loss: The same while nftables drops 2 % of all packets.
   full: Resident memory for each of 100,000 keys of 32 bytes with values of 4,
       and the time from open_member until a new worker is ready with them all.
+      --keys changes their number, and raises the members' limits if needed.
 
 There are 200 writes a second, at random times and on random workers. CPU time
 is that of all processes, including the Redis server, for values of 100 bytes.
@@ -24,6 +25,7 @@ from __future__ import annotations
 
 import argparse
 import ctypes
+import json
 import os
 import random
 import shutil
@@ -37,7 +39,10 @@ from pathlib import Path
 import harness
 from bench_everyday import Contender, compare, open_contenders
 
+from trio_gossip import Config
+
 RATE = 200
+KEYS = 100_000
 CLONE_NEWNET = 0x40000000
 DROP = """table inet loss {
     chain input { type filter hook input priority 0; numgen random mod 100 < 2 drop; }
@@ -127,7 +132,8 @@ def full(options, contenders):
         rows.append(harness.Measure("in the Redis server", "B", contenders["redis"].fill(keys)[:1]))
     times = [ours.add_worker(f"new-{number}", keys) for number in range(options.rounds)]
     seconds, spent = zip(*times, strict=True)
-    rows.append(harness.Measure("a new worker is ready", "s", seconds, 3))
+    target = 3 if keys <= KEYS else None
+    rows.append(harness.Measure("a new worker is ready", "s", seconds, target))
     rows.append(harness.Measure("its CPU time", "s", spent))
     harness.print_measures(f"{keys:,} keys; load {os.getloadavg()[0]:.1f}", rows)
 
@@ -149,6 +155,17 @@ def isolate():
     return True
 
 
+def raised_limits(options):
+    """Return the settings that give all keys of a run room, or none if the defaults do."""
+    defaults = Config.lan(name="defaults")
+    # Each of the other shapes leaves the keys of its rounds and of its warm-up behind.
+    records = options.keys + (len(SHAPES) - 1) * (options.rounds + 1) * options.writes
+    if records <= defaults.expiring_records_max:
+        return {}
+    record_bytes = defaults.expiring_bytes_max // defaults.expiring_records_max
+    return {"expiring_records_max": records, "expiring_bytes_max": records * record_bytes}
+
+
 def main():
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
@@ -156,18 +173,27 @@ def main():
     parser.add_argument("--only", nargs="+", choices=SHAPES, default=SHAPES, help="shapes to run")
     parser.add_argument("--short", action="store_true", help="run three rounds of 1.5 seconds")
     parser.add_argument("--quick", action="store_true", help="run one tiny round with two workers")
+    parser.add_argument("--keys", type=int, help="number of keys in the full shape")
+    parser.add_argument("--workers", type=int, help="number of workers")
+    parser.add_argument("--rounds", type=int, help="number of rounds, or of new workers")
+    parser.add_argument("--without-redis", action="store_true", help="measure only trio-gossip")
     options = parser.parse_args()
-    sizes = {"workers": 8, "rounds": 5, "writes": 800, "keys": 100_000, "settle": 8}
+    sizes = {"workers": 8, "rounds": 5, "writes": 800, "keys": KEYS, "settle": 8}
     if options.short:
         sizes |= {"rounds": 3, "writes": 300, "settle": 2}
     if options.quick:
         sizes = {"workers": 2, "rounds": 1, "writes": 20, "keys": 500, "settle": 0.5}
+    for name in ("keys", "workers", "rounds"):
+        if (given := getattr(options, name)) is not None:
+            sizes[name] = given
     vars(options).update(sizes, source=[("trio-gossip", harness.ROOT)])
     options.is_isolated = "loss" in options.only and isolate()
     harness.describe_run("Keys that expire", sizes)
+    os.environ["BENCH_SETTINGS"] = json.dumps(raised_limits(options))  # the workers inherit it
+    peer = None if options.without_redis else "redis"
     with tempfile.TemporaryDirectory() as folder:
         os.environ["XDG_RUNTIME_DIR"] = folder  # killed members leave their control sockets behind
-        with open_contenders(options, "redis", [["all"]] * options.workers, Workers) as contenders:
+        with open_contenders(options, peer, [["all"]] * options.workers, Workers) as contenders:
             for name, shape in SHAPES.items():
                 if name in options.only:
                     shape(options, contenders)

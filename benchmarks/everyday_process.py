@@ -78,6 +78,10 @@ class Application:
 
 
 class Ours(Application):
+    def _settings(self):
+        """Return the member's settings that differ from the defaults."""
+        return {}
+
     async def open(self, name, address):
         from trio_gossip_transports import Keyring, open_member
 
@@ -85,7 +89,9 @@ class Ours(Application):
             return request.payload
 
         seeds, keyring = [address] if address else [], Keyring([bytes(range(32))])
-        opening = open_member(name=name, bind="127.0.0.1:0", join=seeds, keyring=keyring)
+        opening = open_member(
+            name=name, bind="127.0.0.1:0", join=seeds, keyring=keyring, **self._settings()
+        )
         self._cluster = await self._stack.enter_async_context(opening)
         self._cluster.answers("echo")(respond)
         return str(self._cluster.local.address)

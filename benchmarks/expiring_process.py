@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import json
+import os
 import sys
 import time
 
@@ -41,6 +43,9 @@ class Requests:
 
 class Ours(Requests, everyday_process.Ours):
     _reader = None
+
+    def _settings(self):
+        return json.loads(os.environ["BENCH_SETTINGS"])
 
     async def load(self):
         """Import the library, so that the time until a worker is ready does not include that."""
