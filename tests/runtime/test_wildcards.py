@@ -1,4 +1,4 @@
-"""A topic, room or prefix that ends in ``*`` is taken literally, and gets one warning."""
+"""A topic, room, prefix or tag that ends in ``*`` is taken literally, and gets one warning."""
 
 import pytest
 
@@ -53,3 +53,33 @@ async def test_generated_names_do_not_flood_the_log(gossip_network, caplog):
         for number in range(2 * WILDCARD_WARNINGS_MAX):
             a.shared.items(f"user/{number}/*")
     assert len(warnings_in(caplog)) == WILDCARD_WARNINGS_MAX
+
+
+@pytest.mark.parametrize("method", ["ask_all", "ask_all_json"])
+@pytest.mark.parametrize(
+    ("tag", "reached", "warnings"),
+    [("", [], 1), ("*", [], 1), ("role=*", [], 1), ("role", [], 0), ({}, ["a", "b"], 0)],
+)
+async def test_a_wrong_guess_at_every_member_gets_one_warning(
+    gossip_network, caplog, method, tag, reached, warnings
+):
+    async def stop(_):
+        return b"true"
+
+    async with gossip_network.clusters("a", "b") as (a, b):
+        for member in (a, b):
+            member.answers("stop")(stop)
+        for _ in range(2):
+            async with getattr(a, method)(tag, "stop") as replies:
+                assert sorted([name async for name, _ in replies]) == reached
+    assert len(warnings_in(caplog)) == warnings
+    assert all("pass {} to ask every member" in text for text in warnings_in(caplog))
+
+
+@pytest.mark.sockets
+def test_a_wrong_guess_at_every_member_from_another_thread_gets_the_warning(caplog):
+    with start_member("a", "127.0.0.1:0", leave_linger=0.0) as a:
+        for ask_all, tag in ((a.ask_all, ""), (a.ask_all_json, "*")):
+            with ask_all(tag, "stop") as replies:
+                assert list(replies) == []
+    assert len(warnings_in(caplog)) == 2

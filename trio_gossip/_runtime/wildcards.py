@@ -1,6 +1,7 @@
 """The warning about a name that ends in ``*``, which users of Redis expect to be a pattern.
 
-Such a name is valid, so it cannot be an error.
+Such a name is valid, so it cannot be an error. An empty tag, which is the other guess for "every
+member", gets a warning too.
 """
 
 from __future__ import annotations
@@ -9,17 +10,18 @@ from typing import Final, Literal, TypeAlias
 
 from trio_gossip._util.logs import get_logger
 
-NameKind: TypeAlias = Literal["topic", "room", "prefix"]
+NameKind: TypeAlias = Literal["topic", "room", "prefix", "tag"]
 
 WILDCARD_WARNINGS_MAX: Final = 32
-"""Maximum number of topics, rooms and prefixes ending in ``*`` about which a member warns. Further
-ones are not logged.
+"""Maximum number of topics, rooms, prefixes and tags ending in ``*`` about which a member warns.
+Further ones are not logged.
 """
 
 _ADVICE: Final = {
     "topic": "subscribe to each topic by its full name, or publish on one common topic",
     "room": "give the full name of each room",
     "prefix": "leave it out to get every key that starts with the rest",
+    "tag": "pass {} to ask every member, or only a tag's name to accept any value",
 }
 
 logger = get_logger("trio_gossip.driver")
@@ -27,6 +29,8 @@ logger = get_logger("trio_gossip.driver")
 
 def wildcard_warning(kind: NameKind, name: str) -> str | None:
     """Return the text of the warning, or None if ``name`` needs none."""
+    if kind == "tag" and not name:
+        return "the empty tag is not a wildcard, and no member has it: pass {} to ask every member"
     if not name.endswith("*"):
         return None
     return f"the * in the {kind} {name!r:.300} is not a wildcard: {_ADVICE[kind]}"
@@ -39,7 +43,7 @@ class WildcardWarnings:
         self._logged: set[str] = set()
 
     def check(self, kind: NameKind, name: str) -> None:
-        """Warn at the first use of a name that ends in ``*``. Any thread may call this."""
+        """Warn at the first use of a name that looks like a wildcard. Any thread may call this."""
         text = wildcard_warning(kind, name)
         if text and text not in self._logged and len(self._logged) < WILDCARD_WARNINGS_MAX:
             self._logged.add(text)
