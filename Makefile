@@ -5,6 +5,8 @@ BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
 LINT_STAMP := $(VENV)/.installed-lint
 SERVERS_STAMP := $(VENV)/.installed-servers
+# The lowest python-socketio that the extra allows, in a folder that only its tests import from.
+LOWEST_SOCKETIO := $(VENV)/lowest-socketio
 DOCS_STAMP := $(VENV)/.installed-docs
 FUZZ_STAMP := $(VENV)/.installed-fuzz
 # Most installed modules are never imported, so each is compiled at its first import instead.
@@ -59,6 +61,8 @@ $(LINT_STAMP): $(STAMP)
 
 $(SERVERS_STAMP): $(STAMP)
 	$(INSTALL) -c constraints.txt --group servers
+	rm -rf $(LOWEST_SOCKETIO)
+	$(INSTALL) --no-deps --target $(LOWEST_SOCKETIO) python-socketio==5.16.2
 	@touch $@
 
 $(DOCS_STAMP): $(STAMP)

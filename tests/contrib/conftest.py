@@ -1,8 +1,11 @@
 """Fixtures for the adapters. Their tests are synchronous, and run asyncio themselves."""
 
+import os
 import shutil
 import subprocess
+import sys
 from contextlib import ExitStack, closing
+from pathlib import Path
 
 import pytest
 
@@ -20,6 +23,15 @@ def seed():
 @pytest.fixture
 def options(seed):
     return {"bind": "127.0.0.1:0", "join": [str(seed.local.address)]}
+
+
+@pytest.fixture
+def lowest_socketio():
+    """Return the folder with the lowest supported python-socketio. Tests have no network."""
+    folder = Path(os.environ.get("LOWEST_SOCKETIO", Path(sys.prefix, "lowest-socketio")))
+    if not folder.is_dir():
+        pytest.skip("needs the python-socketio that `make test-long` installs")
+    return folder
 
 
 @pytest.fixture

@@ -1,9 +1,14 @@
 """The client manager for threads, with its members in this process."""
 
 import asyncio
+import os
 import pickle
+import subprocess
+import sys
 import threading
+import tomllib
 from contextlib import closing
+from importlib import metadata
 from itertools import count as numbers
 from queue import Queue
 from types import SimpleNamespace
@@ -14,11 +19,12 @@ pytest.importorskip("socketio")
 
 import socketio
 
+from tests.project.files import ROOT
 from tests.project.mixed import unpack
 from trio_gossip import BlockingCluster
 from trio_gossip.codec._services import FEATURES_SHIFT, HINTS_CAPABILITY
 from trio_gossip.contrib import _member, _rooms
-from trio_gossip.contrib.socketio import AsyncGossipManager, GossipManager
+from trio_gossip.contrib.socketio import _LOWEST_VERSION, AsyncGossipManager, GossipManager
 
 pytestmark = pytest.mark.sockets
 
@@ -44,6 +50,31 @@ def test_a_server_emits_remote_events_and_skips_malformed_ones(seed, options, ca
     assert not manager.thread.is_alive()
     assert manager.counters == {"malformed": 4}
     assert [each for each in caplog.records if each.levelname == "ERROR"] == []
+
+
+def test_the_extra_the_import_and_the_long_tests_agree_on_the_lowest_version():
+    lowest = ".".join(map(str, _LOWEST_VERSION))
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    assert project["optional-dependencies"]["socketio"] == [f"python-socketio>={lowest}"]
+    assert f" python-socketio=={lowest}\n" in (ROOT / "Makefile").read_text()
+
+
+@pytest.mark.parametrize("version", ["4.6.1", "5.9.0", "5.16.1"])
+def test_an_older_version_is_refused_at_import(version, monkeypatch):
+    monkeypatch.setattr(metadata, "version", lambda _: version)
+    monkeypatch.delitem(sys.modules, "trio_gossip.contrib.socketio")
+    with pytest.raises(ImportError, match=f"5.16.2 or later, not {version}"):
+        __import__("trio_gossip.contrib.socketio")
+
+
+@pytest.mark.long
+def test_both_managers_work_with_the_lowest_version(lowest_socketio):
+    path = os.pathsep.join([str(lowest_socketio), *sys.path])
+    files = ["tests/contrib/test_socketio.py", "tests/contrib/test_lending.py"]
+    chosen = "not lowest_version and not of_a_release and not Channels"
+    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-k", chosen, *files]
+    environment = os.environ | {"PYTHONPATH": path}
+    subprocess.run(command, cwd=ROOT, env=environment, check=True, timeout=600)
 
 
 def test_write_only_may_be_text():
@@ -163,6 +194,16 @@ def test_a_server_listens_again_after_its_member_was_closed(serve):
     server.manager.start()
     sender.emit("e", to="room")
     assert sent(server) == ['2["e"]']
+
+
+def test_start_listens_unless_the_clients_belong_to_a_parent_process(options):
+    for server_pid, listens in ((0, True), (os.getppid(), False)):
+        with closing(GossipManager(**options)) as manager:
+            socketio.Server(async_mode="threading", client_manager=manager)
+            manager._server_pid = server_pid
+            manager.start()
+            assert hasattr(manager, "thread") is listens
+            assert not manager._is_serving  # so a job's `emit` still waits for delivery
 
 
 def test_an_async_server_starts_its_member_outside_of_the_event_loop(monkeypatch):

@@ -7,7 +7,7 @@ import threading
 import time
 from typing import TYPE_CHECKING, Any, Final
 
-from trio_gossip import Gap, LocalProtocolError
+from trio_gossip import ClusterStoppedError, Gap, LocalProtocolError
 from trio_gossip.contrib._delivery import Delivery
 from trio_gossip.contrib._parts import WHOLE_BYTES_MAX, Joiner, split
 
@@ -47,6 +47,8 @@ class Link:
         self.losses = losses
         self.name = cluster.local.name
         self.lock = threading.RLock()
+        self._is_detached = False
+        self._subscriptions: list[Any] = []
         self._delivery = Delivery(cluster, losses)
         self._joiner = Joiner(losses)
         self._splitting = threading.RLock()
@@ -56,6 +58,19 @@ class Link:
         """The bytes that were published in the current window; see :data:`WINDOW_BYTES`."""
         self._window_at = time.monotonic()
         """The time at which the current window began."""
+
+    @property
+    def is_open(self) -> bool:
+        """Return whether the member is running, and the adapter has not detached from it."""
+        return not self._is_detached and self.cluster.is_running
+
+    def detach(self) -> None:
+        """Wait for the delivery of published messages, and unsubscribe. The member runs on."""
+        self._delivery.wait()
+        with self.lock:
+            self._is_detached = True
+            for subscription in self._subscriptions:
+                subscription.close()
 
     def publish(self, topic: str, payload: bytes, *, confirm: bool = False) -> None:
         """Publish a message. A burst or a large message blocks while the receivers are behind.
@@ -110,7 +125,18 @@ class Link:
 
     def subscribe(self, *topics: str) -> Any:
         """Return a subscription whose items have to be passed to :meth:`accept`."""
-        return self.cluster.subscribe(*topics, limit=UNREAD_BYTES_MAX, gaps=True)
+        with self.lock:
+            if self._is_detached:
+                raise ClusterStoppedError("the adapter has been closed")
+            subscription = self.cluster.subscribe(*topics, limit=UNREAD_BYTES_MAX, gaps=True)
+            self._subscriptions.append(subscription)
+            return subscription
+
+    def unsubscribe(self, subscription: Any) -> None:
+        """End a subscription, and drop its unread items."""
+        with self.lock:
+            self._subscriptions.remove(subscription)
+            subscription.close()
 
     def accept(self, item: TopicMessage | Gap) -> bytes | None:
         """Return the payload of another process's message if this item completes one."""

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
     from re import Pattern
 
-    from trio_gossip import BlockingCluster
+    from trio_gossip import BlockingCluster, Cluster
 
 __all__ = ["GossipChannelLayer"]
 
@@ -68,7 +68,8 @@ class GossipChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # the base ha
         compiled = base.compile_capacities(channel_capacity or {})
         base.__init__(expiry=expiry, capacity=capacity, channel_capacity=compiled)
         self._prefix = prefix
-        self._member = ProcessMember(options, ("prefix", "expiry", "capacity", "channel_capacity"))
+        own = ("prefix", "expiry", "capacity", "channel_capacity")
+        self._member = ProcessMember(options, own, f"prefix={prefix!r}")
         self._router: Router | None = None
 
     @property
@@ -76,12 +77,26 @@ class GossipChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # the base ha
         """Return the counts of what this process has lost or refused, by kind."""
         return self._member.losses.counts()
 
-    async def start(self) -> BlockingCluster:
-        """Start the member ahead of the first use, and return it."""
+    async def start(self, cluster: Cluster[Any] | BlockingCluster | None = None) -> BlockingCluster:
+        """Start a member ahead of the first use, or use the program's, and return it.
+
+        Args:
+            cluster: A running member to use in place of the adapter's own; see :ref:`lend-member`.
+
+        Raises:
+            LocalProtocolError: The adapter already uses another member, or ``cluster`` already has
+                an adapter with the same ``prefix``.
+            ClusterStoppedError: The lent member has stopped.
+        """
+        if cluster is not None:
+            self._member.borrow(cluster)
         return (await self._member.start_async()).cluster
 
     async def close(self) -> None:
-        """Flush sent messages and leave the cluster. The next use starts a new member."""
+        """Flush sent messages, and detach from a lent member or stop the layer's own.
+
+        After the layer's own member has stopped, the next use starts a new one.
+        """
         await asyncio.to_thread(self._member.close)
 
     def _running_router(self) -> Router | None:

@@ -7,14 +7,37 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 from base64 import b64decode, b64encode
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from importlib import metadata
+from typing import TYPE_CHECKING, Any, Final
 
 from trio_gossip import LocalProtocolError
 from trio_gossip._model.booleans import as_boolean
 from trio_gossip.contrib._member import ProcessMember
 from trio_gossip.contrib._rooms import RoomTopics
+
+_LOWEST_VERSION: Final = (5, 16, 2)
+"""The oldest python-socketio that the ``socketio`` extra allows."""
+
+
+def _check_version() -> None:
+    """Raise ImportError if python-socketio is too old, as it can be without the extra."""
+    try:
+        installed = metadata.version("python-socketio")
+    except metadata.PackageNotFoundError:  # it is missing, or a frozen program has no metadata
+        return
+    numbers = tuple(int(number) for number in re.findall(r"\d+", installed))
+    if numbers < _LOWEST_VERSION:
+        lowest = ".".join(map(str, _LOWEST_VERSION))
+        raise ImportError(
+            f"the client managers need python-socketio {lowest} or later, not {installed}",
+            name="socketio",
+        )
+
+
+_check_version()
 
 try:
     from socketio.async_pubsub_manager import AsyncPubSubManager
@@ -30,7 +53,7 @@ if TYPE_CHECKING:
     from collections import Counter
     from collections.abc import AsyncIterator, Iterator
 
-    from trio_gossip import BlockingCluster, Gap, TopicMessage
+    from trio_gossip import BlockingCluster, Cluster, Gap, TopicMessage
     from trio_gossip.contrib._link import Link
 
 __all__ = ["AsyncGossipManager", "GossipManager"]
@@ -68,7 +91,8 @@ class _OnTopics:
         write_only = as_boolean("write_only", write_only)
         base: Any = super()
         base.__init__(channel=channel, write_only=write_only, logger=logger, json=json)
-        self._member = ProcessMember(options, ("channel", "write_only", "logger", "json"))
+        own = ("channel", "write_only", "logger", "json")
+        self._member = ProcessMember(options, own, f"channel={channel!r}")
         self._topics: RoomTopics | None = None
         self._server_pid = 0
         """The id of the process that serves clients, or 0 before it has begun to."""
@@ -95,8 +119,19 @@ class _OnTopics:
         """Return whether this process serves clients. A job that a server forks does not."""
         return self._server_pid == os.getpid()
 
-    def _use(self, link: Link) -> RoomTopics:
-        """Return a running member's topics. In a server, subscribe and start the listener."""
+    @property
+    def _may_listen(self) -> bool:
+        """Return whether this process can handle events: it has a server, and not its parent's."""
+        has_parents_clients = self._server_pid != 0 and not self._is_serving
+        return self.server is not None and not self.write_only and not has_parents_clients
+
+    def _use(self, link: Link, *, listen: bool = False) -> RoomTopics:
+        """Return a running member's topics. Subscribe and start the listener if necessary.
+
+        Args:
+            link: The member's link.
+            listen: Listen even before the first client, so that acknowledgements arrive.
+        """
         topics = self._topics
         # A server that has subscribed with this member needs no lock.
         if topics is not None and topics.link is link and topics.subscription is not None:
@@ -106,8 +141,7 @@ class _OnTopics:
             if self._topics is None or self._topics.link is not link:
                 self._topics = RoomTopics(link, self.channel)
             topics = self._topics
-            # Only a server listens. A job that it forks must not listen for its parent's clients.
-            if topics.subscription is None and self._is_serving and not self.write_only:
+            if topics.subscription is None and (listen or self._is_serving) and self._may_listen:
                 topics.subscribe(self.host_id)
                 # Clients may have entered rooms before this member started.
                 for namespace, rooms in tuple(self.rooms.items()):
@@ -183,34 +217,74 @@ class AsyncGossipManager(_OnTopics, AsyncPubSubManager):  # type: ignore[misc]  
         options: Arguments for :func:`~trio_gossip.open_member`.
     """
 
+    thread: asyncio.Task[None]  # python-socketio's name for the listener
+
     def initialize(self) -> None:
         """Note that this process is a server. It subscribes before it accepts its first client."""
         self._server_pid = os.getpid()
         if (link := self._member.running) is not None:
-            self._use(link)
+            self._listen_on(link)
 
-    async def start(self) -> BlockingCluster:
-        """Start the member ahead of the first use, and return it."""
-        return self._use(await self._member.start_async()).link.cluster
+    def _listen_on(self, link: Link) -> RoomTopics:
+        """Return a member's topics, with a listener in an event loop that is still running.
+
+        A program may call :meth:`start` in a loop that ends before the server's loop begins.
+        """
+        with link.lock:
+            topics = self._topics
+            if topics is not None and topics.link is link and topics.subscription is not None:
+                listener = self.thread
+                if listener.done() or not listener.get_loop().is_running():
+                    link.unsubscribe(topics.subscription)  # its unread events are out of date
+                    self._topics = None
+            return self._use(link, listen=True)
+
+    async def start(self, cluster: Cluster[Any] | BlockingCluster | None = None) -> BlockingCluster:
+        """Start a member ahead of the first use, or use the program's, and return it.
+
+        Args:
+            cluster: A running member to use in place of the adapter's own; see :ref:`lend-member`.
+
+        Raises:
+            LocalProtocolError: The adapter already uses another member, or ``cluster`` already has
+                an adapter with the same ``channel``.
+            ClusterStoppedError: The lent member has stopped.
+        """
+        if cluster is not None:
+            self._member.borrow(cluster)
+        return self._listen_on(await self._member.start_async()).link.cluster
 
     async def close(self) -> None:
-        """Flush emitted messages and leave the cluster."""
+        """Flush emitted messages, and detach from a lent member or stop the manager's own."""
         await asyncio.to_thread(self._member.close)
 
     async def pre_connect(self, eio_sid: str, namespace: str) -> Any:
         """Start the member if necessary, and register a client."""
+        await self._prepare_for_client()
+        base: Any = super()
+        return await base.pre_connect(eio_sid, namespace)
+
+    async def connect(self, sid: str, namespace: str) -> Any:
+        """Start the member if necessary, and accept a client.
+
+        Older versions of python-socketio call only this, and not :meth:`pre_connect`.
+        """
+        await self._prepare_for_client()
+        base: Any = super()
+        return await base.connect(sid, namespace)
+
+    async def _prepare_for_client(self) -> None:
         self._server_pid = os.getpid()
         if not self.write_only:
             await self.start()
-        base: Any = super()
-        return await base.pre_connect(eio_sid, namespace)
 
     async def _handle_emit(self, message: dict[str, Any]) -> None:
         if not self._is_for_others(message):
             await super()._handle_emit(message)
 
     async def _publish(self, data: dict[str, Any]) -> None:
-        topics = self._use(self._member.running or await self._member.start_async())
+        link = self._member.running or await self._member.start_async()
+        topics = self._listen_on(link) if data.get("callback") else self._use(link)
         await topics.link.publish_async(topics.topic_for(data), self._encode(data))
 
     async def _listen(self) -> AsyncIterator[Any]:  # pyright: ignore[reportIncompatibleMethodOverride] - the base iterates over it
@@ -245,7 +319,7 @@ class GossipManager(_OnTopics, PubSubManager):  # type: ignore[misc]  # an untyp
 
     def start(self) -> BlockingCluster:
         """Start the member ahead of the first use, and return it."""
-        return self._use(self._member.start()).link.cluster
+        return self._use(self._member.start(), listen=True).link.cluster
 
     def close(self) -> None:
         """Flush emitted messages and leave the cluster."""
@@ -253,18 +327,28 @@ class GossipManager(_OnTopics, PubSubManager):  # type: ignore[misc]  # an untyp
 
     def pre_connect(self, eio_sid: str, namespace: str) -> Any:
         """Start the member if necessary, and register a client."""
+        self._prepare_for_client()
+        base: Any = super()
+        return base.pre_connect(eio_sid, namespace)
+
+    def connect(self, sid: str, namespace: str) -> Any:
+        """Start the member if necessary, and accept a client, as in :class:`AsyncGossipManager`."""
+        self._prepare_for_client()
+        base: Any = super()
+        return base.connect(sid, namespace)
+
+    def _prepare_for_client(self) -> None:
         self._server_pid = os.getpid()
         if not self.write_only:
             self.start()
-        base: Any = super()
-        return base.pre_connect(eio_sid, namespace)
 
     def _handle_emit(self, message: dict[str, Any]) -> None:
         if not self._is_for_others(message):
             super()._handle_emit(message)
 
     def _publish(self, data: dict[str, Any]) -> None:
-        topics = self._use(self._member.running or self._member.start())
+        link = self._member.running or self._member.start()
+        topics = self._use(link, listen=bool(data.get("callback")))
         is_job = not self._is_serving  # it may end without running exit handlers
         topics.link.publish(topics.topic_for(data), self._encode(data), confirm=is_job)
 
