@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections import Counter
+from contextlib import suppress
 from zlib import crc32
 
 import trio
@@ -60,4 +61,5 @@ async def main(size: str, name: str, bind: str, *seeds: str) -> None:
 
 
 if __name__ == "__main__":
-    trio.run(main, *sys.argv[1:])
+    with suppress(KeyboardInterrupt):
+        trio.run(main, *sys.argv[1:])

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import sys
+from contextlib import suppress
 from functools import partial
 
 import trio
@@ -64,4 +65,5 @@ async def main(datacentre: str, port: int, lan_seed: int, wan_seed: int) -> None
 
 
 if __name__ == "__main__":
-    trio.run(main, sys.argv[1], *map(int, sys.argv[2:]))
+    with suppress(KeyboardInterrupt):
+        trio.run(main, sys.argv[1], *map(int, sys.argv[2:]))

@@ -15,6 +15,7 @@ from trio_gossip._model.errors import (
 )
 from trio_gossip._model.members import MemberState, name_error
 from trio_gossip._runtime.exceptions import raise_unwrapped
+from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip.services._finding.silence import describe_silence
 from trio_gossip.services._state.lineage import list_keys
 
@@ -110,7 +111,7 @@ class DiagnosticsMixin:
                     was_listed[member.name] = await self._ask_to_forget(member, name)
 
         try:
-            async with trio.open_nursery() as nursery:
+            async with ProtectedNursery() as nursery:
                 for member in others:
                     nursery.start_soon(forward, member)
         except BaseExceptionGroup as group:

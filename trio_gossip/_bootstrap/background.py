@@ -10,6 +10,7 @@ import trio
 
 from trio_gossip._process.fork import loading
 from trio_gossip._runtime.exceptions import raise_unwrapped
+from trio_gossip._util.nursery import ProtectedNursery
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator
@@ -22,10 +23,10 @@ LAST_WRITE_SECONDS: Final = 2.0
 
 
 @asynccontextmanager
-async def background() -> AsyncGenerator[trio.Nursery]:
+async def background() -> AsyncGenerator[ProtectedNursery]:
     """Open a nursery that is cancelled when the block ends, and does not wrap a single error."""
     try:
-        async with trio.open_nursery() as nursery:
+        async with ProtectedNursery() as nursery:
             yield nursery
             nursery.cancel_scope.cancel()
     except BaseExceptionGroup as group:

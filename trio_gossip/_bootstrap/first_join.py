@@ -19,6 +19,7 @@ from trio_gossip._model.errors import (
 from trio_gossip._model.failures import DialFailure
 from trio_gossip._model.refusals import is_final
 from trio_gossip._util.logs import get_logger
+from trio_gossip._util.nursery import ProtectedNursery
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -95,7 +96,7 @@ async def first_join(
                 neighbours_logger.warning(text, error)
 
     async def join() -> None:
-        async with joiner.finder.joining(), trio.open_nursery() as nursery:
+        async with joiner.finder.joining(), ProtectedNursery() as nursery:
             if seeds:
                 nursery.start_soon(join_seeds)
             if neighbours:

@@ -9,6 +9,7 @@ import trio
 from trio_gossip._control.server import KEEPALIVE_SECONDS, RequestError
 from trio_gossip._model.errors import GossipError, JobFailedError
 from trio_gossip._util.logs import get_logger
+from trio_gossip._util.nursery import ProtectedNursery
 
 if TYPE_CHECKING:
     from trio_gossip._api.cluster import Cluster
@@ -49,7 +50,7 @@ class JobRequests:
         logger.info("control socket request: %s the job %r", action, key)
         self._count += 1
         try:
-            async with trio.open_nursery() as nursery:
+            async with ProtectedNursery() as nursery:
                 nursery.start_soon(_keep_alive, send_row)
                 response = await self._act(action, key, tag)
                 nursery.cancel_scope.cancel()

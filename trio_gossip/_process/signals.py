@@ -35,6 +35,7 @@ from trio_gossip._model.errors import ClusterStoppedError
 from trio_gossip._process.chained_handler import ChainedHandler
 from trio_gossip._process.fork import notice_fork, register_fork_hooks
 from trio_gossip._process.libraries import find_asyncio_loop, is_exiting
+from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip._util.real_clock import monotonic
 
 if TYPE_CHECKING:
@@ -294,7 +295,7 @@ class _Handler:
             processes.Finalize(None, self._end_child, exitpriority=-1)
 
     async def _cancel_after_work(self) -> None:
-        async with trio.open_nursery() as nursery:
+        async with ProtectedNursery() as nursery:
             for block in self.blocks:
                 nursery.start_soon(block.finish_work)
         self.cancel_next()

@@ -7,12 +7,11 @@ from typing import TYPE_CHECKING, Any, Protocol
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    import trio
-
     from trio_gossip._model.config.settings import Config
     from trio_gossip._model.events import MemberEvent
     from trio_gossip._runtime.callbacks import ThreadGuard
     from trio_gossip._runtime.wildcards import WildcardWarnings
+    from trio_gossip._util.nursery import ProtectedNursery
     from trio_gossip.engine import Engine
     from trio_gossip.engine._service import Service
     from trio_gossip.engine.outputs import Output, Remark
@@ -31,7 +30,7 @@ class Host(Protocol):
     config: Config
     engine: Engine
     transport: Transport
-    nursery: trio.Nursery
+    nursery: ProtectedNursery
     own_thread: ThreadGuard
     wildcards: WildcardWarnings
     stopped: bool

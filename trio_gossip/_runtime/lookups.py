@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from trio_gossip._util.logs import get_logger
+from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip.engine._anti_entropy.rejoin import SEEDS_MAX
 
 if TYPE_CHECKING:
@@ -109,7 +110,7 @@ async def resolve_service(
             if is_temporary(failure):  # then the caller must not conclude that there is no address
                 error = failure
 
-    async with trio.open_nursery() as nursery:
+    async with ProtectedNursery() as nursery:
         for host in hosts:
             nursery.start_soon(resolve_host, host)
     if not found:

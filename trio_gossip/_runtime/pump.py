@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from trio_gossip._process.poller import current_poller
+from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip.codec import DecodeError, NativeCodec
 from trio_gossip.codec.messages import ServiceRequest
 from trio_gossip.services._rpc.channel import encode_life
@@ -103,7 +104,7 @@ class Pump:
         # `run` sets these three, once there is a stream.
         self._send: Callable[[bytes], bytes | None]
         self._receive: Callable[[int], bytes | None]
-        self._nursery: trio.Nursery
+        self._nursery: ProtectedNursery
         channel.wake = self._wake_writer
 
     def _wake_writer(self) -> None:
@@ -164,7 +165,7 @@ class Pump:
         self._send = getattr(stream, "send_nowait", partial(send_nowait, stream))
         self._receive = getattr(stream, "receive_nowait", partial(receive_nowait, stream))
         reason = "the peer stopped reading"  # stands if the writer cancels the reader
-        async with trio.open_nursery() as self._nursery:
+        async with ProtectedNursery() as self._nursery:
             self._nursery.start_soon(self._write, stream, opening, patience)
             reason = await self._read(stream)
             self._nursery.cancel_scope.cancel()

@@ -13,6 +13,7 @@ import trio
 from trio_gossip._model.as_json import event_record, text_fields
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._runtime.subscription import as_observer
+from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip._util.white_space import text_without_marks
 
 if TYPE_CHECKING:
@@ -49,7 +50,7 @@ async def send_event_stream(
         (b"x-accel-buffering", b"no"),  # nginx would otherwise buffer the events
     ]
     await send({"type": "http.response.start", "status": 200, "headers": headers})
-    async with trio.open_nursery() as nursery:
+    async with ProtectedNursery() as nursery:
         channel, waiting = trio.open_memory_channel[Mapping[str, Any]](0)
         nursery.start_soon(_cancel_on_disconnect, receive, nursery.cancel_scope)
         nursery.start_soon(_forward_events, cluster, channel)

@@ -18,6 +18,7 @@ from trio_gossip._runtime.exceptions import raise_unwrapped
 from trio_gossip._runtime.exposure import is_reachable
 from trio_gossip._util.binding import allow_rebinding, is_in_use, share_port, take_connections
 from trio_gossip._util.logs import get_logger
+from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip._util.variables import WHOLE_PLACEHOLDER, checked_variable, unquoted
 from trio_gossip.web._app import Site
 from trio_gossip.web._auth import AccessGuard
@@ -83,7 +84,7 @@ async def serve_page(cluster: Cluster[Any], http: str) -> AsyncGenerator[str, No
             raise
         logger.info("%s is in use; this process will serve its page once it is free", http)
     try:
-        async with trio.open_nursery() as nursery:
+        async with ProtectedNursery() as nursery:
             nursery.start_soon(web.run, cluster)
             yield web.address
             nursery.cancel_scope.cancel()
@@ -186,7 +187,7 @@ class Web:
         server = Server(
             AccessGuard(site.app, self._token, self._wanted.port), listening, workers.serve
         )
-        async with trio.open_nursery() as nursery:
+        async with ProtectedNursery() as nursery:
             nursery.start_soon(server.run)
             await site.keep_events()  # returns when the cluster stops
             nursery.cancel_scope.cancel()

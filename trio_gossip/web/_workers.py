@@ -25,6 +25,7 @@ import trio
 
 from trio_gossip._process.fork import close_in_children
 from trio_gossip._util.logs import get_logger
+from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip._util.throttle import LogThrottle
 from trio_gossip.web._http import LOG_INTERVAL_SECONDS
 
@@ -101,7 +102,7 @@ class _Worker:
 
     async def run(self, greeting: bytes) -> None:
         """Send requests and read replies, until the process disconnects or breaks the protocol."""
-        async with trio.open_nursery() as nursery:
+        async with ProtectedNursery() as nursery:
             nursery.start_soon(self._send, greeting)
             with suppress(*_GONE):
                 while True:
@@ -296,7 +297,7 @@ async def _listen(
         nursery.cancel_scope.cancel()
 
     data = b""
-    async with trio.open_nursery() as nursery:
+    async with ProtectedNursery() as nursery:
         nursery.start_soon(watch)
         with suppress(*_GONE):
             data = bytes(await stream.receive_some(1))

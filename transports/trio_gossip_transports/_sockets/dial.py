@@ -12,6 +12,7 @@ import trio
 
 from trio_gossip._model.addresses import Address, canonical_host
 from trio_gossip._process.fork import close_in_children
+from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip_transports._sockets.addresses import look_up, parse_literal
 from trio_gossip_transports._sockets.bind import is_vacant
 from trio_gossip_transports._sockets.open_files import keep_files_available
@@ -108,7 +109,7 @@ async def _connect_unless_vacant(sock: trio.socket.SocketType, raw: SocketAddres
             raise ConnectionRefusedError(errno.ECONNREFUSED, f"nothing listens at {address}")
 
     try:
-        async with trio.open_nursery() as nursery:
+        async with ProtectedNursery() as nursery:
             nursery.start_soon(test_port)
             await sock.connect(raw)
             nursery.cancel_scope.cancel()

@@ -9,6 +9,7 @@ import attrs
 import trio
 
 from trio_gossip._util.logs import get_logger
+from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip_transports._tls.errors import HandshakeError, TLSFault
 from trio_gossip_transports._util import ConflictDetector
 
@@ -136,12 +137,12 @@ class TLSAccepter:
     async def _run(self) -> None:
         try:
             with self._scope:
-                async with trio.open_nursery() as nursery:
+                async with ProtectedNursery() as nursery:
                     await self._accept_loop(nursery)
         finally:
             self._ended.set()
 
-    async def _accept_loop(self, nursery: trio.Nursery) -> None:
+    async def _accept_loop(self, nursery: ProtectedNursery) -> None:
         while True:
             while len(self._ready) >= READY_MAX:
                 self._has_room = trio.Event()

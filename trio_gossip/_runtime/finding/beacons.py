@@ -16,6 +16,7 @@ import trio
 
 from trio_gossip._model.addresses import Address
 from trio_gossip._runtime.readiness import Hold
+from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip._util.token_bucket import TokenBucket
 from trio_gossip.codec._beacon import (
     Beacon,
@@ -116,7 +117,7 @@ class Beacons:
         io = _SurveyIO(survey, host, self.locator, self._labels(is_public=is_seed))
         cluster = self._host.engine.cluster_id
         with suppress(OSError), self.locator.open_queries(host) as socket:
-            async with trio.open_nursery() as nursery:
+            async with ProtectedNursery() as nursery:
                 nursery.start_soon(io.receive, socket)
                 while survey.phase is not SurveyPhase.DONE:
                     probes = survey.advance(trio.current_time())

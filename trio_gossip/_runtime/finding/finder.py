@@ -19,6 +19,7 @@ from trio_gossip._runtime.finding.signposts import Signpost
 from trio_gossip._runtime.host import Feature
 from trio_gossip._runtime.pump import describe_error
 from trio_gossip._runtime.readiness import Hold
+from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip.codec._beacon import Kinship
 from trio_gossip.engine.outputs import Remark
 from trio_gossip.services._finding.finding import PLACES_PER_ROUND, Finding, StartStage
@@ -95,7 +96,7 @@ class Finder(Feature):
             self._signpost = Signpost(host.transport, locator)
         self._refusals = RefusalJudge(host, readiness, self.finding, client, server)
 
-        self._nursery: trio.Nursery  # opened by run, which starts before the first join
+        self._nursery: ProtectedNursery  # opened by run, which starts before the first join
         self._is_running = False
         self._pause = trio.CancelScope()
         """The pause before the next round. Cancelling it starts a new pause, without a round."""
@@ -109,7 +110,7 @@ class Finder(Feature):
         """Respond to beacon queries and search in rounds, until cancelled."""
         beacons = self.beacons
         try:
-            async with trio.open_nursery() as self._nursery:
+            async with ProtectedNursery() as self._nursery:
                 if beacons is not None:
                     beacons.locator.respond = beacons.respond
                     if not beacons.locator.is_read:  # then nothing else receives the queries
@@ -293,7 +294,7 @@ class Finder(Feature):
                 errors.append(error)  # raised below, so that it is not wrapped in a group
             ended.release()
 
-        async with trio.open_nursery() as nursery:
+        async with ProtectedNursery() as nursery:
             while not errors:
                 for port in search.advance(trio.current_time()):
                     nursery.start_soon(dial, port)
@@ -343,7 +344,7 @@ class Finder(Feature):
             if beacon is not None and beacon.kinship is Kinship.OTHER:
                 self._host.turn(engine.forget_lost, address)
 
-        async with trio.open_nursery() as nursery:
+        async with ProtectedNursery() as nursery:
             for address in self.finding.rng.sample(lost, min(len(lost), PLACES_PER_ROUND)):
                 nursery.start_soon(check, address)
 

@@ -14,6 +14,7 @@ import trio
 from trio_gossip._model.errors import GossipError, QuestionRefusedError
 from trio_gossip._runtime.readiness import Hold
 from trio_gossip._util.logs import get_logger
+from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip.services._finding.finding import Standing
 
 if TYPE_CHECKING:
@@ -101,7 +102,7 @@ class RefusalJudge:
 
         peers = [member for member in host.engine.members() if member.name != host.config.name]
         peers.sort(key=lambda member: member.life)
-        async with trio.open_nursery() as nursery:
+        async with ProtectedNursery() as nursery:
             for member in peers[:PEERS_ASKED]:
                 nursery.start_soon(ask, member)
         return found

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
     from trio_gossip._model.locator import Locator
+    from trio_gossip._util.nursery import ProtectedNursery
     from trio_gossip.transport import Transport
 
 
@@ -30,7 +31,7 @@ class Signpost:
         self._held: Address | None = None
         self._resources = ExitStack()
 
-    def hold(self, ports: Sequence[int], nursery: trio.Nursery) -> None:
+    def hold(self, ports: Sequence[int], nursery: ProtectedNursery) -> None:
         """Take one of ``ports`` if it is free, unless this member has one or cannot be searched."""
         host, own_port = self._transport.local_address
         if own_port not in seeds.member_ports():  # a search ignores a signpost to any other port

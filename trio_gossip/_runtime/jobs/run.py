@@ -13,6 +13,7 @@ import trio
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._util.coroutine_proxy import CoroutineProxy
 from trio_gossip._util.exports import exported_from
+from trio_gossip._util.nursery import ProtectedNursery
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine, Generator, Sequence
@@ -131,7 +132,7 @@ class RunState:
         # Both helpers are shielded, since they have to go on after the run is cancelled.
         insist_scope = trio.CancelScope(shield=True)
         watch_scope = trio.CancelScope(shield=True)
-        async with trio.open_nursery() as nursery:
+        async with ProtectedNursery() as nursery:
             nursery.start_soon(self._signal_when_cancelled, insist_scope, insist)
             nursery.start_soon(_run_in, watch_scope, watch)
             try:

@@ -82,6 +82,7 @@ class Runners(JobCalls, Feature):
         self._precious: dict[bytes, str] = {}
         """The keys of the periodic jobs whose records matter across a full stop, by name."""
 
+    @trio.lowlevel.enable_ki_protection  # `run_every` and the like run in the program's own task
     async def serve(self, spec: JobSpec, function: Callable[[], Awaitable[Any]]) -> Any:
         """Offer a job, and run it whenever it is due on this member, until the call is over."""
         if self.ranked:

@@ -9,6 +9,7 @@ from weakref import WeakValueDictionary
 import trio
 
 from trio_gossip._runtime.state.drain import hand_writes_to
+from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip.services._state.records import Scope
 
 if TYPE_CHECKING:
@@ -64,7 +65,7 @@ class HandoverWrites:
         with trio.move_on_after(FLUSH_SECONDS):
             # The line of succession may change while we wait.
             while names := [name for name in successors() if name not in flushed]:
-                async with trio.open_nursery() as nursery:
+                async with ProtectedNursery() as nursery:
                     for name in names:
                         nursery.start_soon(self._flush_to, name, after, flushed)
         return flushed.issuperset(successors()[:1])

@@ -13,6 +13,7 @@ from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.members import MemberState
 from trio_gossip._runtime.flush import MORE_COPIES_SECONDS, SILENCE_SECONDS, has_peers, logger
 from trio_gossip._runtime.readiness import Hold
+from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip.codec._services import STATE_SERVICE
 from trio_gossip.services._state.commands import StateAsk, StateHandOver
 from trio_gossip.services._state.records import Scope
@@ -145,7 +146,7 @@ class DrainWrites:
         if not (self._count_writes() or self._count_keys()):
             return
         heirs: _Heirs = {}
-        async with trio.open_nursery() as watching:
+        async with ProtectedNursery() as watching:
             watching.start_soon(self._cancel_at_silence, watching.cancel_scope, heirs)
             await self._hand_to_peers(heirs)
             watching.cancel_scope.cancel()
@@ -203,7 +204,7 @@ class DrainWrites:
             running -= 1
             ended.release()
 
-        async with trio.open_nursery() as nursery:
+        async with ProtectedNursery() as nursery:
             scope = nursery.cancel_scope
             # The scope has no deadline until a member that stays has confirmed.
             while scope.deadline == math.inf and len(heirs) < PEERS_MAX:

@@ -16,6 +16,7 @@ from trio_gossip._model.addresses import Address
 from trio_gossip._model.failures import DialFailure
 from trio_gossip._util.exports import exported_from
 from trio_gossip._util.logs import get_logger
+from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip.transport import Refused, classify_dial_error
 from trio_gossip_transports._tls.packets.inbox import PacketInbox
 from trio_gossip_transports._tls.packets.link import (
@@ -151,7 +152,7 @@ class PacketPool:
         self._is_closed = False
         self._scope = trio.CancelScope()
         self._ended = trio.Event()
-        self._nursery: trio.Nursery | None = None
+        self._nursery: ProtectedNursery | None = None
         self._early: list[PacketLink] = []
         trio.lowlevel.spawn_system_task(self._run, name="trio_gossip_transports TLS packets")
 
@@ -240,7 +241,7 @@ class PacketPool:
     async def _run(self) -> None:
         try:
             with self._scope:
-                async with trio.open_nursery() as self._nursery:
+                async with ProtectedNursery() as self._nursery:
                     for link in self._early:
                         self._start(link)
                     self._early.clear()
@@ -348,7 +349,7 @@ class PacketPool:
             nursery.cancel_scope.cancel()
 
         try:
-            async with trio.open_nursery() as nursery:
+            async with ProtectedNursery() as nursery:
                 nursery.start_soon(read)
                 try:
                     await link.write(
