@@ -92,3 +92,25 @@ async def test_the_leave_does_not_hide_the_error_that_stopped_a_member():
 
     with pytest.RaisesGroup(LookupError, allow_unwrapped=True, flatten_subgroups=True):
         await run()
+
+
+@pytest.mark.sockets
+async def test_an_interrupted_block_ends_if_its_leave_raises_an_error_after_the_drain(monkeypatch):
+    has_begun = trio.Event()
+
+    def crash(*_, **__):
+        raise LookupError
+
+    async def job():
+        has_begun.set()
+        await trio.sleep_forever()
+
+    async def run():
+        async with open_member("a", HERE) as a:
+            a.add_singleton("job", job)  # something to drain
+            await has_begun.wait()
+            monkeypatch.setattr(type(a._driver.engine), "leave", crash)
+            raise KeyboardInterrupt
+
+    with pytest.RaisesGroup(KeyboardInterrupt, LookupError, flatten_subgroups=True):
+        await run()
