@@ -13,7 +13,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tests.project.files import ROOT
 from tests.transports.tls_helpers import over
-from trio_gossip import Cluster, Config, open_cluster
+from trio_gossip import Cluster, Config, LocalProtocolError, open_cluster
 from trio_gossip._util.version import VERSION
 from trio_gossip.metrics import PREFIX, ClusterCollector
 from trio_gossip_transports import (
@@ -231,3 +231,45 @@ def test_a_blocking_member_reports_metrics_until_it_is_closed():
         registry = registered(a)
         assert samples(generate_latest(registry).decode())["members", "alive"] == 1
     assert generate_latest(registry) == b""  # as after trio.run has returned
+
+
+def shared_ratio(cluster):
+    return samples(generate_latest(registered(cluster)).decode())["shared_used_ratio",]
+
+
+@pytest.mark.parametrize(
+    "limit",
+    [
+        {"state_records_max": 4},
+        {"state_owner_records_max": 4},
+        {"state_bytes_max": 400},
+        {"state_owner_bytes_max": 400},
+    ],
+)
+async def test_the_shared_ratio_reaches_one_at_each_limit(gossip_network, limit):
+    async with gossip_network.cluster("a", **limit) as a:
+        for number in range(4):
+            assert shared_ratio(a) == number / 4
+            a.shared.set(str(number), bytes(99))
+        assert shared_ratio(a) == 1
+        with pytest.raises(LocalProtocolError, match="no room"):
+            a.shared.set("4", b"")
+        a.shared.delete("0")
+        assert shared_ratio(a) == 0.75
+
+
+@pytest.mark.parametrize("limit", [{"state_bytes_max": 400}, {"state_owner_bytes_max": 400}])
+async def test_the_shared_ratio_is_one_while_a_refused_write_does_not_fit(gossip_network, limit):
+    async with gossip_network.cluster("a", **limit) as a:
+        a.shared.set("0", bytes(299))
+        with pytest.raises(LocalProtocolError, match="no room"):
+            a.shared.set("1", bytes(299))
+        assert shared_ratio(a) == 1
+        a.shared.set("1", bytes(59))
+        assert shared_ratio(a) == 0.9
+
+
+async def test_the_shared_ratio_ignores_a_quota_that_was_not_set(gossip_network):
+    async with gossip_network.cluster("a") as a:
+        a.shared.set("key", b"")
+        assert shared_ratio(a) == 1 / a.config.state_records_max

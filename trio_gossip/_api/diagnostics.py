@@ -77,6 +77,10 @@ class DiagnosticsMixin:
         self._driver.own_thread.check()
         return self._driver.history.explain(name, trio.current_time(), verbose=verbose)
 
+    def _shared_fullness(self) -> float:
+        """Return how full the shared state is, from 0 to 1. At 1, this member's writes fail."""
+        return self._driver.state.shared.fullness
+
     async def forget(self, name: str) -> dict[str, bool | None]:
         """Remove a member that will not return from the :meth:`gone` list of every member.
 
