@@ -7,6 +7,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 import trio
+from cronsim import CronSim
 
 from trio_gossip import LocalProtocolError, current_job
 from trio_gossip._runtime.jobs.cron import Cron, describe_schedule
@@ -201,3 +202,37 @@ def test_a_schedule_is_described_from_its_text():
     assert describe_schedule(Cron("0 3 * * SAT-SUN", "UTC").text)[0].count("Sunday") == 1
     found = [describe_schedule(text)[0] for text in ("250000", "60000000", "7200000000", "x y")]
     assert found == ["Every 0.25 seconds", "Every minute", "Every 2 hours", None]
+
+
+@pytest.mark.parametrize(
+    ("expression", "words"),
+    [
+        ("*/2 * * * * *", "Every 2 seconds"),
+        ("0/30 * * * * ?", "Every 30 seconds"),
+        ("*/1 * * * * *", "Every second"),
+        ("*/5 * * * *", "Every 5 minutes"),
+        ("0-59/20 * * * *", "Every 20 minutes"),
+        ("0 */15 * * * *", "Every 15 minutes"),
+    ],
+)
+def test_a_lone_step_that_divides_sixty_is_described_as_an_interval(expression, words):
+    assert describe_schedule(Cron(expression, BERLIN).text) == (words, "Europe/Berlin")
+
+
+@pytest.mark.parametrize(
+    "expression",
+    [
+        "*/7 * * * *",
+        "*/45 * * * * *",
+        "*/5 9 * * *",
+        "*/5 * * * MON",
+        "3/5 * * * *",
+        "1,*/5 * * * *",
+        "30 */5 * * * *",
+        "*/2 */5 * * * *",
+        "0 */2 * * *",
+    ],
+)
+def test_any_other_step_keeps_the_words_of_cronsim(expression):
+    words = CronSim(expression, datetime(2030, 1, 1, tzinfo=BERLIN)).explain()
+    assert describe_schedule(Cron(expression, BERLIN).text) == (words, "Europe/Berlin")

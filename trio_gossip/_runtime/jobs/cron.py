@@ -7,6 +7,7 @@ runs only the first time. Other expressions follow the clock as it runs.
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 from datetime import UTC, datetime, tzinfo
 from functools import lru_cache
@@ -25,6 +26,8 @@ _SECOND: Final = 1_000_000
 _MINUTE: Final = 60 * _SECOND
 _SOME_TIME: Final = 1_700_000_000 * _SECOND
 _UNITS: Final = (("day", 86_400), ("hour", 3600), ("minute", 60))
+_STEP: Final = re.compile(r"(?:\*|0|0-59)/([1-9][0-9]?)")
+"""A step through all seconds of a minute, or through all minutes of an hour."""
 
 
 class Cron(Schedule):
@@ -131,9 +134,30 @@ def describe_schedule(text: str) -> tuple[str | None, str | None]:
         return _describe_interval(seconds), "UTC"
     # The text of a cron schedule is its expression and its zone, in quotes.
     expression, _, zone = text[1:-1].rpartition(" ")
+    if interval := _interval_of(expression):
+        return _describe_interval(interval), zone
     with suppress(Exception):  # cronsim has no words for some expressions that it can evaluate
         return CronSim(expression, datetime.fromtimestamp(0, UTC)).explain(), zone
     return expression or None, zone or None
+
+
+def _interval_of(expression: str) -> int | None:
+    """Return the seconds between the matches of a lone step, or None for any other expression.
+
+    The step must divide 60. Any other step has a shorter gap at the end of the minute or hour.
+    """
+    match expression.split():
+        case [field, "*", "*", "*", "*", "*"]:
+            unit_seconds = 1
+        case [field, "*", "*", "*", "*"] | ["0", field, "*", "*", "*", "*"]:
+            unit_seconds = 60
+        case _:
+            return None
+    found = _STEP.fullmatch(field)
+    if found is None:
+        return None
+    step = int(found[1])
+    return step * unit_seconds if 60 % step == 0 else None
 
 
 def _describe_interval(seconds: float) -> str:
