@@ -111,6 +111,16 @@ def test_any_bytes_survive_several_statements_and_pages(path, monkeypatch, needs
     assert contents(path) == {("max", key): record for key, record in records.items()}
 
 
+def test_a_large_record_does_not_shorten_the_pages_before_it(path, monkeypatch):
+    monkeypatch.setattr(file_module, "PAGE_BYTES_MAX", 20_000)
+    small = {f"k{number}": b"v" for number in range(100)}
+    write(opened(path), "max", **small, large=bytes(30_000), last=b"v")
+    file = StoreFile(Location(path), "shop", {})
+    pages = [file.read() for _ in range(3)]
+    counts = [(len(rows["max"]), is_last) for rows, is_last in pages]
+    assert counts == [(100, False), (1, False), (1, True)]
+
+
 @pytest.mark.parametrize("exists", [False, True])
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows has no file modes")
 def test_only_the_owner_can_read_the_file(path, exists):

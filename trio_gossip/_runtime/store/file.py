@@ -16,6 +16,7 @@ from __future__ import annotations
 import os
 import sqlite3
 from binascii import a2b_hex, crc32
+from bisect import bisect_right
 from collections import defaultdict
 from contextlib import closing, contextmanager
 from functools import partial
@@ -74,19 +75,16 @@ _LAST_ID: Final = """
     SELECT max(coalesce(max(seq), 0), (SELECT coalesce(max(id), 0) FROM records))
     FROM sqlite_sequence"""
 _ABOUT: Final = f"SELECT identity, cluster, ({_LAST_ID}) FROM about"  # noqa: S608 - constants
+_LENGTHS: Final = """
+    SELECT group_concat(size)
+    FROM (SELECT length(record) AS size FROM records WHERE id > ? ORDER BY id LIMIT ?)"""
+"""The lengths of some records after an id, as a list with commas."""
+
 _PAGE: Final = """
     SELECT max(id), group_concat(tab), group_concat(hex(key)), group_concat(length(record)),
         CAST(group_concat({}(record), '') AS BLOB)
-    FROM (
-        SELECT * FROM records WHERE id > ? ORDER BY id LIMIT (
-            SELECT max(1, min(?, ? / coalesce(max(size) + 1, 1))) FROM (
-                SELECT length(record) AS size FROM records WHERE id > ? ORDER BY id LIMIT ?)))"""
-"""The rows after an id, as one row: their last id, and then each column concatenated.
-
-The innermost query finds the largest of the next records, which limits the number of rows so that
-the page stays within its bytes. The parameters are the id, the maximum rows, the maximum bytes,
-and the first two again.
-"""
+    FROM (SELECT * FROM records WHERE id > ? ORDER BY id LIMIT ?)"""
+"""Some rows after an id, as one row: their last id, and then each column concatenated."""
 
 _MERGED: Final = "CASE record WHEN column2 THEN record ELSE merge({tab}, key, record, column2) END"
 """The merge of the file's ``record`` and a new one, ``column2``, which skips equal records. Each
@@ -194,9 +192,8 @@ class StoreFile:
                 _check_integrity(database)
             if self._cursor < last_id:
                 query = _PAGE.format("hex" if _NEEDS_HEX else "")
-                window = self._cursor, PAGE_ROWS_MAX
-                result = database.execute(query, (*window, PAGE_BYTES_MAX, *window))
-                (columns,) = result.fetchall()
+                count = _rows_in_page(database, self._cursor)
+                (columns,) = database.execute(query, (self._cursor, count)).fetchall()
                 page = _Page(*columns)
         try:  # after the transaction, so that other processes need not wait for it
             rows = _parse_page(page) if page.last_id else {}
@@ -321,6 +318,15 @@ class StoreFile:
                 parameters = values[start : start + 2 * _STATEMENT_ROWS]
                 rows = ",".join(["(?,?)"] * (len(parameters) // 2))
                 yield template.format(rows=rows, merged=merged, tab=literal), parameters
+
+
+def _rows_in_page(database: sqlite3.Connection, after_id: int) -> int:
+    """Return how many of the rows after an id fit into a page. One row always does."""
+    ((lengths,),) = database.execute(_LENGTHS, (after_id, PAGE_ROWS_MAX)).fetchall()
+    if lengths is None:  # they have all been removed
+        return 1
+    ends = list(accumulate(map(int, lengths.split(","))))
+    return max(1, bisect_right(ends, PAGE_BYTES_MAX))
 
 
 def _check_integrity(database: sqlite3.Connection) -> None:
