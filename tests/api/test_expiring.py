@@ -130,7 +130,7 @@ def check_mistakes(cluster):
         (LocalProtocolError, "above the ttl=10", lambda: keys.set_json("key", 1, ttl=11)),
         (LocalProtocolError, "key", lambda: keys.set("", b"")),
         (LocalProtocolError, "key", lambda: keys.set("k" * 257, b"")),
-        (LocalProtocolError, "value", lambda: keys.set("key", bytes(65_537))),
+        (LocalProtocolError, "value", lambda: keys.set("key", bytes(1024 * 1024 + 1))),
         (TypeError, "value must be bytes", lambda: keys.set("key", None)),
         (TypeError, "value must be text", lambda: keys.set_text("key", b"")),
         (TypeError, "key must be text", lambda: keys.set_json(VISITS, 1)),

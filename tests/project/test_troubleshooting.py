@@ -176,6 +176,13 @@ async def peers_cannot_keep_expiring_keys(network):
         await a.leave()
 
 
+async def a_peer_drops_large_values(network):
+    async with network.clusters("a", "b") as (a, _):
+        a.expiring("sessions", ttl=60).set("key", bytes(100_000))
+        with patch("trio_gossip._runtime.expiring.mesh.LARGE_VALUES_CAPABILITY", 0):
+            await network.run_for(1)
+
+
 async def a_peer_accepts_no_connection(network):
     async with network.clusters("a", "b") as (a, _):
         with network.firewall(target="b", datagrams=True):
@@ -237,7 +244,7 @@ def without_numbers(text):
 def test_the_page_quotes_real_log_lines(caplog):
     scenes = jobs_go_wrong, members_go_away, the_last_member_stops, hosts_stay_apart
     scenes += expiring_keys_are_at_risk, peers_cannot_keep_expiring_keys
-    scenes += (a_peer_accepts_no_connection,)
+    scenes += a_peer_accepts_no_connection, a_peer_drops_large_values
     scenes += jobs_are_mistaken, a_migration_may_run_twice, a_store_is_locked
     for scene in scenes:
         (network := GossipNetwork()).run(scene, network)

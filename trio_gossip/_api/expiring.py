@@ -74,12 +74,13 @@ class ExpiringView(TypedShared[StateItem, Changes], ABC):
 
         Args:
             key: A :class:`SharedValue`, or a name.
-            value: A value of the declared type, or bytes for a name. At most 64 KiB.
+            value: A value of the declared type, or bytes for a name. At most 1 MiB.
             ttl: Seconds or a ``timedelta``. The map's ``ttl`` is the default and the maximum.
 
         Raises:
             LocalProtocolError: The key, the value or ``ttl`` is out of range, the maps are full,
-                or this member has left. Nothing was changed.
+                or this member has left. Also if the value is over 64 KiB, and an active member runs
+                a version before 0.8. Nothing was changed.
         """
         name, data = encode_item(key, value)
         check_text("key", name)

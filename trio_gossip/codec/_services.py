@@ -61,6 +61,8 @@ EXPIRING_IN_USE: Final = 0x4000
 EXPIRING_CAPABILITY: Final = 0x8000
 OWNER_CALLS_CAPABILITY: Final = 0x10000
 """Refusing the calls for a key's owner while catching up."""
+LARGE_VALUES_CAPABILITY: Final = OWNER_CALLS_CAPABILITY
+"""Values of more than 64 KiB in expiring maps. The two features share a release, and so a bit."""
 
 FEATURES_SHIFT: Final = 8
 """Number of the capability bit that is the lowest bit of ``Member.features``."""

@@ -100,9 +100,10 @@ class EngineView:
     def members(self, *, all: bool = False) -> tuple[Member, ...]:  # noqa: A002 - public name
         """Return the alive and suspect members, including the local member.
 
-        With ``all``, also return members that have failed or left.
+        With ``all``, also return members that have failed or left. Any thread may call this.
         """
-        return tuple(entry.member for entry in self._context.table if all or entry.member.is_active)
+        entries = self._context.table.snapshot()
+        return tuple(entry.member for entry in entries if all or entry.member.is_active)
 
     def member(self, name: str) -> Member | None:
         """Return the member called ``name`` in any state, or None if it is not in the table."""

@@ -32,3 +32,10 @@ def test_the_command_lists_maps_and_their_keys(tmp_path, monkeypatch):
         assert item == {"key": "user/1", "owner": "a", "value": "in"}
         assert r"\x1b[2J" in output("sessions")
         assert json.loads(output("unknown", "--json")) == {"items": []}
+
+        values = {"empty": "", "large": "0123456" * 149_796, "small": "v"}
+        for key, value in values.items():
+            a.expiring("sizes", ttl=60).set_text(key, value)
+        items = json.loads(output("sizes", "--json"))["items"]
+        assert {item["key"]: item["value"] for item in items} == values
+        assert output("sizes").splitlines()[2].endswith(values["large"])

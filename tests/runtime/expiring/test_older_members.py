@@ -9,7 +9,7 @@ import pytest
 
 from tests.project.mixed import HOST, PATIENCE, unpack
 from tests.project.test_state_of_old_builds import old_member
-from trio_gossip import start_member
+from trio_gossip import LocalProtocolError, start_member
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
@@ -21,6 +21,18 @@ with start_member("a", "127.0.0.1:0", store="gossip.db", leave_linger=0) as memb
     print(hasattr(member, "expiring"), member.trouble(), [it.key for it in member.shared.items()])
     member.shared.set_text("flag", "old")
 """
+
+ROLLED_BACK_TO_0_7 = """
+from trio_gossip import start_member
+
+with start_member("a", "127.0.0.1:0", store="gossip.db", leave_linger=0) as member:
+    member.wait_ready()
+    revoked = member.expiring("revoked", ttl=3600)
+    print(member.trouble(), [it.key for it in revoked.items()])
+    revoked.delete("deleted")
+"""
+
+LARGE = b"x" * 1024 * 1024
 
 HOLDER = """
 import sys
@@ -146,3 +158,36 @@ def test_keys_pass_in_both_directions_beside_version_0_7(tmp_path, caplog):
         assert ask_old("get last-of-new") == "1"
         assert ask_old("flush alone") == "1"
     assert "expiring" not in caplog.text
+
+
+def test_version_0_7_misses_only_the_large_values_and_stops_further_ones(tmp_path, caplog):
+    code = unpack("731bfc7", tmp_path)
+    with start("new") as new:
+        revoked(new).set("large", LARGE)
+        revoked(new).set_text("small", "1")
+        with holder_of_0_7(code, "old", str(new.local.address)) as (_, ask_old):
+            assert (ask_old("get large"), ask_old("get small")) == ("None", "1")
+            with pytest.raises(LocalProtocolError, match="'old'"):
+                revoked(new).set("another", LARGE)
+            assert revoked(new).flush() == ()
+            assert "as missing, or with an older value: 'old'" in caplog.text
+        new.within(PATIENCE).wait_member("old", state="left")
+        revoked(new).set("another", LARGE)
+
+
+def test_a_large_value_in_a_store_outlasts_a_rollback_unless_its_key_is_written(tmp_path):
+    code = unpack("731bfc7", tmp_path)
+    with start("a", store=tmp_path / "gossip.db") as member:
+        for key in ("kept", "deleted"):
+            revoked(member).set(key, LARGE)
+        revoked(member).set_text("small", "1")
+    env = os.environ | {"PYTHONPATH": f"{code}{os.pathsep}{code / 'transports'}"}
+    command = [sys.executable, "-P", "-c", ROLLED_BACK_TO_0_7]
+    done = subprocess.run(
+        command, cwd=tmp_path, env=env, capture_output=True, text=True, timeout=PATIENCE
+    )
+    assert (done.returncode, done.stdout, done.stderr) == (0, "None ['small']\n", "")
+    with start("a", store=tmp_path / "gossip.db") as member:
+        member.within(PATIENCE).wait_ready()
+        assert [each.key for each in revoked(member).items()] == ["kept", "small"]
+        assert revoked(member).get("kept") == LARGE

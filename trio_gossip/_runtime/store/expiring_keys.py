@@ -6,6 +6,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip._runtime.store.table import Table
+from trio_gossip.services._expiring.rows import bound_of
 
 if TYPE_CHECKING:
     from trio_gossip._runtime.expiring.mesh import Mesh
@@ -32,8 +33,12 @@ def add_expiring_keys(mesh: Mesh, keeper: Keeper) -> None:
         if is_running and replica.rows:
             mesh.loaded()
 
+    def remove(slot: str, row: bytes) -> None:
+        # While the file cannot be written, removals pile up, so they must not hold their values.
+        keeper.backlog.remove(EXPIRING, slot, bound_of(row))
+
     replica.kept = partial(keeper.backlog.put, EXPIRING)
-    replica.dropped = partial(keeper.backlog.remove, EXPIRING)
+    replica.dropped = remove
     mesh.is_stored = lambda: keeper.trouble is None
     mesh.save = keeper.save
     keeper.add(Table(EXPIRING, max, load, replica.dump))

@@ -41,10 +41,14 @@ def _maps(answer: ControlResponse) -> Tree:
 
 def _items(answer: ControlResponse) -> Tree:
     items: list[Tree] = []
+    chunks: list[bytes] = []  # the start of the next key's value
     for row in answer.rows:
         match row:
-            case [str(owner), str(key), bytes(value), float(left)]:
-                fields = text_fields("value", value)
+            case [bytes(chunk)]:
+                chunks.append(chunk)
+            case [str(owner), str(key), bytes(last_chunk), float(left)]:
+                fields = text_fields("value", b"".join([*chunks, last_chunk]))
+                chunks.clear()
                 items.append({"key": key, "owner": owner, "seconds_left": left, **fields})
             case _:
                 raise ControlWireError("invalid row of a key")

@@ -20,7 +20,7 @@ from trio_gossip.engine.membership._digest import Tally
 
 if TYPE_CHECKING:
     import random
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
     from trio_gossip._model.addresses import Address
 
@@ -117,6 +117,10 @@ class Membership:
 
     def __iter__(self) -> Iterator[Entry]:
         return iter(self._entries.values())
+
+    def snapshot(self) -> Iterable[Entry]:
+        """Return the present entries. Unlike iteration, this is safe in any thread."""
+        return self._entries.copy().values()
 
     @property
     def active(self) -> int:

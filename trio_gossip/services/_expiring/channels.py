@@ -5,7 +5,8 @@ receiver sends its digests, and gets the buckets that differ. Each connection ne
 so a broken connection needs no log of missed writes.
 
 To learn that its writes have arrived, the sender sends a numbered *mark* after them, which the
-receiver acknowledges. ``docs/wire_services.rst`` has the format.
+receiver acknowledges. A mark may have to wait behind megabytes, so the receiver says meanwhile that
+it is at work. ``docs/wire_services.rst`` has the format.
 """
 
 from __future__ import annotations
@@ -35,6 +36,12 @@ DONE: Final = 5  # from the sender: ends the comparison
 MARK: Final = 6  # from the sender: asks for an acknowledgement
 ACK: Final = 7  # from the receiver: acknowledges a mark, or accepts the connection
 OFFER: Final = 8  # from the sender: asks for a comparison
+RECEIVING: Final = 9  # from the receiver: it is in the middle of a long transfer
+
+RECEIVING_SECONDS: Final = 1.0
+"""Seconds between two messages with which a member says that expiring keys are still arriving. They
+keep a flush from skipping it, and a leaving peer from giving up its hand-over.
+"""
 
 HELD_WRITES_BYTES_MAX: Final = 4 * 1024 * 1024
 """Maximum bytes of writes to expiring maps that are held for a peer that has not accepted its
@@ -142,7 +149,7 @@ class _End(TopicChannel):
         peer: The name of the member at the other end.
         report: The peer's latest report. Until the first one, it counts as behind.
         is_skewed: Whether the two clocks differed by more than is allowed, at that report.
-        chunks: The number of chunks that comparisons have moved, which shows their progress.
+        chunks: Grows with each piece of a comparison or a long transfer, which shows progress.
     """
 
     def __init__(self, local: Local, peer: str) -> None:
@@ -262,6 +269,8 @@ class Sender(_End):
             self._start_comparison(body, cut_ms=stamp)
         elif kind == NEXT:
             self._send_chunk()
+        elif kind == RECEIVING:
+            self._record_chunk()
 
     def _on_accepted(self) -> None:
         self.acked = 0
@@ -291,6 +300,11 @@ class Sender(_End):
         else:
             self.patience.renew(self._local.running_time())
 
+    def _record_chunk(self) -> None:
+        self.chunks += 1
+        self._record_progress()
+        self._local.advance()
+
     def _start_comparison(self, packed_sums: bytes, cut_ms: int) -> None:
         if len(packed_sums) != _SUMS.size:
             raise DecodeError("field")
@@ -306,9 +320,7 @@ class Sender(_End):
         """Send the next rows of the comparison, or end it."""
         if batch := take_batch(self._unsent_rows):
             self._send(CHUNK, 0, batch)
-            self.chunks += 1
-            self._record_progress()
-            self._local.advance()
+            self._record_chunk()
             return
         self._send(DONE, 0, bytes([self._report_at_start]))
         if self._phase is ComparisonPhase.RUNNING:  # after an offer, marks wait for the next one
@@ -332,11 +344,26 @@ class Receiver(_End):
         self.has_handed_over = False
         self._asked_ms = math.inf
         """The wall time at which the latest comparison began."""
+        self._said_receiving_at = -math.inf
         # Comparisons are numbered from 1.
         self._last_started = 0
         self._last_completed = 0
         self._last_started_at_rejection = -1
         """The value of ``_last_started`` when a write of the peer last found no room, or -1."""
+
+    def receive_data(self, data: bytes) -> None:
+        """Handle bytes from the peer, and let it know if they end in the middle of a message."""
+        super().receive_data(data)
+        if self.missing:  # the message is large, or part of a backlog that fills each read
+            self.chunks += 1
+            self.say_receiving()
+
+    def say_receiving(self) -> None:
+        """Tell the peer that keys are arriving here, unless it has just been told."""
+        now = self._local.running_time()
+        if now >= self._said_receiving_at + RECEIVING_SECONDS:
+            self._said_receiving_at = now
+            self._send(RECEIVING)
 
     def acknowledge(self, mark: int = 0) -> None:
         """Acknowledge a mark. The first acknowledgement accepts the connection."""

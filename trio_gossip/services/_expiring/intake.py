@@ -91,9 +91,14 @@ class Intake:
         return now + STALL_SECONDS
 
     def _note_progress(self, current: Receiver, now: float) -> None:
-        if current.chunks != self._seen_chunks:
-            self._seen_chunks = current.chunks
-            self._progress_at = now
+        if current.chunks == self._seen_chunks:
+            return
+        self._seen_chunks = current.chunks
+        self._progress_at = now
+        # The peers that wait for their turn must not take this member for a silent one.
+        for receiver in self.receivers.values():
+            if receiver.phase is ComparisonPhase.DUE:
+                receiver.say_receiving()
 
     def _least_recent(self, phase: ComparisonPhase) -> Receiver | None:
         """Return the connection in a phase that was compared longest ago, if there is one."""

@@ -26,6 +26,7 @@ from trio_gossip.engine._plane import SUM_MASK
 from trio_gossip.services._expiring.room import Limits, Shortage, Unit
 from trio_gossip.services._expiring.rows import (
     HEAD,
+    SMALL_VALUE_BYTES_MAX,
     STAMP_BYTES,
     encode_row,
     slot_untrusted,
@@ -93,6 +94,7 @@ class Replica:
     Attributes:
         rows: The rows by slot. A change is one assignment, so reading needs no lock.
         shown: For each map that has records, the rows that are live as far as watchers know.
+        large: The slots of the rows whose values are too large for members of version 0.7.
         usage: The usage of each map that has records, by its name.
         size: The bytes of all rows.
         shortage: Whether rows are missing for lack of room. The caller of a merge records that.
@@ -122,6 +124,7 @@ class Replica:
         self.kept: Callable[[str, bytes], None] = ignore
         self.dropped: Callable[[str, bytes], None] = ignore
         self.shown: defaultdict[str, dict[str, bytes]] = defaultdict(dict)
+        self.large: set[str] = set()
         self._clock = HybridClock(skew_ms)
         self._terms: defaultdict[int, dict[str, int]] = defaultdict(dict)
         """For each bucket and slot, the row's *term* in the sum that is the bucket's digest.
@@ -256,8 +259,12 @@ class Replica:
 
     def _put(self, slot: str, held: bytes | None, row: bytes, now_ms: float) -> None:
         """Store a row in place of ``held``, and update the digest, the usage and the timers."""
-        _stamp, deadline_ms, keep_ms, _, _, _ = HEAD.unpack_from(row)
+        _stamp, deadline_ms, keep_ms, _, writer_end, value_end = HEAD.unpack_from(row)
         self.rows[slot] = row
+        if value_end - writer_end > SMALL_VALUE_BYTES_MAX:
+            self.large.add(slot)
+        elif slot in self.large:
+            self.large.remove(slot)
         row_hash = int.from_bytes(blake2b(row, digest_size=8).digest())
         self._bucket(slot)[slot] = keep_ms << _HASH_BITS | row_hash
 
@@ -381,6 +388,7 @@ class Replica:
                 else:
                     row = self.rows.pop(slot)
                     del self._bucket(slot)[slot]
+                    self.large.discard(slot)
                     self._account(slot, None, -1, -len(row))
                     self.dropped(slot, row)
 

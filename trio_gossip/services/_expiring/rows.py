@@ -14,10 +14,18 @@ from __future__ import annotations
 from struct import Struct
 from typing import Final
 
-from trio_gossip.services._state.records import KEY_BYTES_MAX, STAMP_MAX, VALUE_BYTES_MAX
+from trio_gossip.services._state.records import KEY_BYTES_MAX, STAMP_MAX
 
 MAP_NAME_BYTES_MAX: Final = 64
 """Maximum size of an expiring map's name, in bytes of UTF-8. A longer name raises an error."""
+
+VALUE_BYTES_MAX: Final = 1024 * 1024
+"""Maximum size of a value in an expiring map. A larger one raises ``LocalProtocolError``."""
+
+SMALL_VALUE_BYTES_MAX: Final = 64 * 1024
+"""Maximum size of an expiring value that members of version 0.7 accept. Writing a larger one raises
+``LocalProtocolError`` while a member of that or an earlier version is active.
+"""
 
 HEAD: Final = Struct(">QQQHHI")
 """The fields at the start of a row:
@@ -66,6 +74,11 @@ def slot_untrusted(row: bytes) -> str | None:
     except UnicodeDecodeError:
         return None
     return slot if "\0" in slot else None
+
+
+def bound_of(row: bytes) -> bytes:
+    """Return a few bytes that are larger than a row, but smaller than any with a larger head."""
+    return row[: HEAD.size] + b"\xff"  # the slot follows the head, and UTF-8 never has this byte
 
 
 def value_of(row: bytes | None, now_ms: float) -> bytes | None:
