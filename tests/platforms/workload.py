@@ -62,6 +62,7 @@ async def lifespan(app):
         cluster.update_tags({"role": "web"})
         cluster.add_cron("tick", "* * * * * *", run_period)
         cluster.add_singleton("singleton", asyncio.Event().wait)
+        cluster.expiring("sessions", ttl=60)  # so that the dashboard has a map to show
         app.state.listening = asyncio.create_task(listen(cluster.subscribe("news", gaps=True)))
         report("subscribed")
         ready = asyncio.create_task(cluster.wait_ready())

@@ -342,6 +342,18 @@ async def metrics_with_jobs():
     return {name: labels for name, labels in found.items() if name.startswith(f"{PREFIX}job_")}
 
 
+async def metrics_with_a_map():
+    registry = CollectorRegistry()
+    async with (
+        MemoryNetwork().transport("a") as transport,
+        open_cluster(Config.local(name="a"), transport) as a,
+    ):
+        registry.register(ClusterCollector(a))
+        a.expiring("sessions", ttl=60)
+        found = exposed(generate_latest(registry).decode())
+    return {name: labels for name, labels in found.items() if "map" in labels}
+
+
 @pytest.mark.long
 @pytest.mark.sockets
 async def test_an_agent_exposes_the_metrics_used_by_the_alerts_and_dashboard(tmp_path, secrets):
@@ -358,6 +370,7 @@ async def test_an_agent_exposes_the_metrics_used_by_the_alerts_and_dashboard(tmp
             while dropped not in known:
                 known = exposed(await in_thread(read, json.loads(info.stdout)["http"] + "metrics"))
     known |= await metrics_with_a_failed_member() | await metrics_with_jobs()
+    known |= await metrics_with_a_map()
     for query, shown in queries():
         labels = {"instance", "job"}
         for name, chosen in re.findall(rf"({PREFIX}\w+)(?:{{(.+?)}})?", query):
