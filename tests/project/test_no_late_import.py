@@ -28,6 +28,7 @@ ROUTES = [
     "/livez",
     "/readyz",
     "/members",
+    "/calls",
     "/jobs",
     "/state",
     "/shared",

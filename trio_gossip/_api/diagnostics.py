@@ -27,6 +27,8 @@ if TYPE_CHECKING:
     from trio_gossip._runtime.history import GoneMember
     from trio_gossip._runtime.join import Joiner
     from trio_gossip._runtime.rpc.server import Question
+    from trio_gossip.services._rpc.figures import CallFigures
+    from trio_gossip.services._rpc.tally import CallTotals
 
 FORGET: Final = "trio-gossip forget"
 """Name of the built-in RPC handler that removes a name from a member's list of gone members."""
@@ -212,6 +214,21 @@ class DiagnosticsMixin:
             "no room": driver.expiring.describe_shortage(),
             "slow": slow,
         }
+
+    def _call_totals(self) -> list[CallTotals]:
+        """Return the totals of the calls that this member has made and served, by name."""
+        driver = self._driver
+        driver.own_thread.check()
+        sides = (driver.rpc_client, driver.rpc_server)
+        return [totals for side in sides for totals in side.tally.totals(side.open_streams())]
+
+    def _call_figures(self) -> list[CallFigures]:
+        """Return the figures of those calls for the last minutes."""
+        driver = self._driver
+        driver.own_thread.check()
+        now = trio.current_time()
+        sides = (driver.rpc_client, driver.rpc_server)
+        return [row for side in sides for row in side.tally.figures(side.open_streams(), now)]
 
     def _describe_skipped(self) -> str:
         """Return the advice for live peers that confirm no expiring keys, or an empty string."""

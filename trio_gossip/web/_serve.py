@@ -20,11 +20,12 @@ from trio_gossip._util.binding import allow_rebinding, is_in_use, share_port, ta
 from trio_gossip._util.logs import get_logger
 from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip._util.variables import WHOLE_PLACEHOLDER, checked_variable, unquoted
+from trio_gossip.services._rpc.figures import encode_figures
 from trio_gossip.web._app import Site
 from trio_gossip.web._auth import AccessGuard
 from trio_gossip.web._exposition import render
 from trio_gossip.web._http import Server
-from trio_gossip.web._workers import WORKERS_MAX, Identity, Workers
+from trio_gossip.web._workers import WORKERS_MAX, Identity, Report, Workers
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator
@@ -55,8 +56,8 @@ async def serve_page(cluster: Cluster[Any], http: str) -> AsyncGenerator[str, No
 
     Several processes, such as the workers of a web server, may use the same address. The first
     process serves the page, and another takes over when it exits or, on Linux, while it hangs.
-    ``/metrics`` has the series of :ref:`all these processes <worker-metrics>`. The page and the
-    health checks describe only the serving process.
+    ``/metrics`` has the series of :ref:`all these processes <worker-metrics>`, and the page
+    shows the calls of all. Its other parts and the health checks describe only the serving process.
 
     Args:
         cluster: The member whose view is shown. It must run under trio.
@@ -90,6 +91,10 @@ async def serve_page(cluster: Cluster[Any], http: str) -> AsyncGenerator[str, No
             nursery.cancel_scope.cancel()
     except BaseExceptionGroup as group:
         raise_unwrapped(group)
+
+
+def _render_calls(cluster: Cluster[Any]) -> bytes:
+    return encode_figures(cluster._call_figures())  # pyright: ignore[reportPrivateUsage]  # our own
 
 
 class Web:
@@ -193,13 +198,16 @@ class Web:
             nursery.cancel_scope.cancel()
 
     async def _wait_for_address(self, cluster: Cluster[Any], workers: Workers) -> socket.socket:
-        """Supply the member's metrics to the serving process, until the address is free."""
+        """Supply the member's reports to the serving process, until the address is free."""
         refusals = 0
-        metrics = partial(render, cluster)
+        renderers = {
+            Report.METRICS: partial(render, cluster),
+            Report.CALLS: partial(_render_calls, cluster),
+        }
         stand_in = partial(self._stand_in, cluster, workers)
         while self._listening is None:
             retry_at = trio.current_time() + BIND_RETRY_SECONDS
-            is_accepted = await workers.attach(self._wanted, metrics, stand_in, retry_at)
+            is_accepted = await workers.attach(self._wanted, renderers, stand_in, retry_at)
             refusals = 0 if is_accepted else refusals + 1
             if refusals == 2:  # a single one may come from a process that is starting or stopping
                 logger.warning(

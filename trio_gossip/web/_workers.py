@@ -1,22 +1,25 @@
-"""Metrics of the processes that share one HTTP address, such as the workers of a web server.
+"""Reports of the processes that share one HTTP address, such as the workers of a web server.
 
 A process that finds the address in use *attaches* to the process that serves it: it sends a
 ``CONNECT`` request, which no web page can send, and keeps the connection open. Both sides prove
-that they have the same token, without sending it. For each scrape, the serving process then sends
-one byte, and the attached process replies with its metrics, preceded by their length.
+that they have the same token, without sending it. For each *report* that it wants, the metrics or
+the figures of calls, the serving process then sends one byte. The attached process replies in the
+order of these requests, each time with the report, preceded by its length.
 
-Between scrapes, the byte is a heartbeat. It also tells the oldest attached process that it is the
+Between requests, the byte is a heartbeat. It also tells the oldest attached process that it is the
 *deputy*, which serves the address while the heartbeats are missing.
 """
 
 from __future__ import annotations
 
+import enum
 import hmac
 import ipaddress
 import json
 import math
 import os
 import struct
+from collections import deque
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -40,8 +43,8 @@ a warning, and keeps trying.
 """
 
 SCRAPE_SECONDS: Final = 2.0
-"""Time that ``/metrics`` waits for the other processes that share its address. It then responds
-without the metrics of those that have not replied.
+"""Time that ``/metrics`` and ``/calls`` wait for the other processes that share their address. They
+then respond without those that have not replied.
 """
 
 HEARTBEAT_SECONDS: Final = 2.0
@@ -54,13 +57,16 @@ METRICS_BYTES_MAX: Final = 8 << 20
 """Maximum size of the metrics of one such process. Larger metrics count as no reply."""
 
 _REQUEST: Final = (
-    b"CONNECT workers:0 HTTP/1.1\r\nHost: localhost\r\nWorker: %b\r\nProof: %b\r\n\r\n"
+    b"CONNECT workers:0 HTTP/1.1\r\nHost: localhost\r\nWorker: %b\r\nProof: %b\r\n"
+    b"Reports: calls\r\n\r\n"
 )
+"""The request to attach. ``Reports`` lists what the process supplies besides its metrics."""
 _LENGTH: Final = struct.Struct("!I")
 
 # The flags in the byte that the serving process sends. A heartbeat may have none.
 _WANTS_METRICS: Final = 1
 _IS_DEPUTY: Final = 2
+_WANTS_CALLS: Final = 4
 
 _GONE: Final = (OSError, EOFError, trio.BrokenResourceError)
 
@@ -74,31 +80,51 @@ class Identity(NamedTuple):
     member: str
 
 
+class Report(enum.Enum):
+    """Something that an attached process supplies. The value is the flag that requests it."""
+
+    METRICS = _WANTS_METRICS
+    CALLS = _WANTS_CALLS
+
+
+_LEFT_OUT: Final = {
+    Report.METRICS: "this member's metrics are left out of the scrape: %s",
+    Report.CALLS: "this member's calls are left out of the live page: %s",
+}
+
+
 @attrs.define
-class _MetricsReply:
-    """The metrics of one process, which are empty until they have arrived."""
+class _Reply:
+    """A report of one process, which is empty until it has arrived."""
 
     done: trio.Event = attrs.Factory(trio.Event)
-    metrics: bytes = b""
+    data: bytes = b""
 
 
 class _Worker:
-    """The connection of an attached process. Concurrent scrapes share its one open request."""
+    """The connection of an attached process. Those who want a report share one open request."""
 
-    def __init__(self, stream: trio.SocketStream) -> None:
+    def __init__(self, stream: trio.SocketStream, reports: set[Report]) -> None:
         self.is_deputy = False
+        self._reports = reports
         self._stream = stream
-        self._reply: _MetricsReply | None = None
-        """The place for the reply to the open request, if there is one."""
-        self._unsent = trio.Semaphore(0)
+        self._replies: dict[Report, _Reply] = {}
+        """The places for the replies to the open requests, oldest first."""
+        self._unsent: deque[Report] = deque()
+        self._has_unsent = trio.Semaphore(0)
         """Released when a request is opened, and acquired by the task that sends it."""
 
-    def request(self) -> _MetricsReply:
-        """Request the metrics, unless a request is open, and return the place for the reply."""
-        if self._reply is None:
-            self._reply = _MetricsReply()
-            self._unsent.release()
-        return self._reply
+    def request(self, report: Report) -> _Reply:
+        """Request a report, unless such a request is open, and return the place for the reply."""
+        if report not in self._reports:  # the process would ignore the request
+            nothing = _Reply()
+            nothing.done.set()
+            return nothing
+        if report not in self._replies:
+            self._replies[report] = _Reply()
+            self._unsent.append(report)
+            self._has_unsent.release()
+        return self._replies[report]
 
     async def run(self, greeting: bytes) -> None:
         """Send requests and read replies, until the process disconnects or breaks the protocol."""
@@ -107,17 +133,17 @@ class _Worker:
             with suppress(*_GONE):
                 while True:
                     (size,) = _LENGTH.unpack(await _receive(self._stream, _LENGTH.size))
-                    if self._reply is None or size > METRICS_BYTES_MAX:  # unasked, or too large
+                    if not self._replies or size > METRICS_BYTES_MAX:  # unasked, or too large
                         break
-                    self._reply.metrics = await _receive(self._stream, size)
-                    self._end_request()
-            self._end_request()  # a scrape must not wait for a process that is gone
+                    self._end_oldest_request(await _receive(self._stream, size))
+            while self._replies:  # nobody must wait for a process that is gone
+                self._end_oldest_request(b"")
             nursery.cancel_scope.cancel()
 
-    def _end_request(self) -> None:
-        if self._reply is not None:
-            self._reply.done.set()
-            self._reply = None
+    def _end_oldest_request(self, data: bytes) -> None:
+        reply = self._replies.pop(next(iter(self._replies)))
+        reply.data = data
+        reply.done.set()
 
     async def _send(self, greeting: bytes) -> None:
         """Send the greeting, and then one byte for each request or heartbeat."""
@@ -126,8 +152,8 @@ class _Worker:
             while True:
                 flags = 0
                 with trio.move_on_after(HEARTBEAT_SECONDS):
-                    await self._unsent.acquire()
-                    flags = _WANTS_METRICS
+                    await self._has_unsent.acquire()
+                    flags = self._unsent.popleft().value
                 if self.is_deputy:
                     flags |= _IS_DEPUTY
                 await self._stream.send_all(bytes([flags]))
@@ -147,13 +173,13 @@ class Workers:
         self._attached: dict[Identity, _Worker] = {}
         self._throttle = LogThrottle(LOG_INTERVAL_SECONDS)
 
-    async def collect(self) -> dict[Identity, bytes]:
-        """Return the metrics of each attached process; empty if it has not replied in time."""
-        replies = {identity: worker.request() for identity, worker in self._attached.items()}
+    async def collect(self, report: Report) -> dict[Identity, bytes]:
+        """Return a report of each attached process; empty if it has none, or has none in time."""
+        replies = {identity: worker.request(report) for identity, worker in self._attached.items()}
         with trio.move_on_after(SCRAPE_SECONDS):
             for reply in replies.values():
                 await reply.done.wait()
-        return {identity: reply.metrics for identity, reply in replies.items()}
+        return {identity: reply.data for identity, reply in replies.items()}
 
     async def serve(self, headers: Mapping[bytes, bytes], stream: trio.SocketStream) -> bool:
         """Serve a ``CONNECT`` request until its process disconnects; return False to refuse it."""
@@ -171,7 +197,10 @@ class Workers:
             return False
         if len(self._attached) >= WORKERS_MAX:
             return False
-        worker = _Worker(stream)
+        reports = {Report.METRICS}
+        if b"calls" in headers.get(b"reports", b"").split():
+            reports.add(Report.CALLS)
+        worker = _Worker(stream, reports)
         self._attached[identity] = worker
         self._appoint_deputy()
         try:
@@ -189,11 +218,11 @@ class Workers:
     async def attach(
         self,
         address: Address,
-        render: Callable[[], bytes],
+        renderers: Mapping[Report, Callable[[], bytes]],
         stand_in: Callable[[], Awaitable[None]],
         deadline: float,
     ) -> bool:
-        """Supply metrics to the process that serves an address, for as long as it does.
+        """Supply reports to the process that serves an address, for as long as it does.
 
         If that process falls silent, the deputy runs ``stand_in`` until the silence ends. The
         others return, so that they can attach to the deputy.
@@ -219,36 +248,37 @@ class Workers:
             is_accepted = hmac.compare_digest(await _receive(stream, len(greeting)), greeting)
             scope.deadline = math.inf  # only the handshake has a time limit
             if is_accepted:
-                await self._answer_requests(stream, render, stand_in)
+                await self._answer_requests(stream, renderers, stand_in)
         return is_accepted
 
     async def _answer_requests(
         self,
         stream: trio.SocketStream,
-        render: Callable[[], bytes],
+        renderers: Mapping[Report, Callable[[], bytes]],
         stand_in: Callable[[], Awaitable[None]],
     ) -> None:
-        """Send the metrics whenever the serving process asks, until it ends or falls silent."""
+        """Send a report whenever the serving process asks, until it ends or falls silent."""
         is_deputy = False
         while data := await _listen(stream, stand_in if is_deputy else None):
             flags = data[0]
             is_deputy = bool(flags & _IS_DEPUTY)
-            if flags & _WANTS_METRICS:
-                metrics = self._render_safely(render)
-                await stream.send_all(_LENGTH.pack(len(metrics)) + metrics)
+            for report, render in renderers.items():
+                if flags & report.value:
+                    reply = self._render_safely(report, render)
+                    await stream.send_all(_LENGTH.pack(len(reply)) + reply)
 
-    def _render_safely(self, render: Callable[[], bytes]) -> bytes:
-        """Return the metrics, or log why there are none. No scrape may take the member down."""
+    def _render_safely(self, report: Report, render: Callable[[], bytes]) -> bytes:
+        """Return a report, or log why there is none. No request may take the member down."""
         try:
-            metrics = render()
+            reply = render()
         except Exception as error:
             problem = repr(error)
         else:
-            if len(metrics) <= METRICS_BYTES_MAX:
-                return metrics
-            problem = f"{len(metrics)} bytes are over the limit of {METRICS_BYTES_MAX}"
-        if self._throttle.admits("metrics", trio.current_time()):
-            logger.warning("this member's metrics are left out of the scrape: %s", problem)
+            if len(reply) <= METRICS_BYTES_MAX:
+                return reply
+            problem = f"{len(reply)} bytes are over the limit of {METRICS_BYTES_MAX}"
+        if self._throttle.admits(report.name, trio.current_time()):
+            logger.warning(_LEFT_OUT[report], problem)
         return b""
 
     def _greeting(self, claim: bytes) -> bytes:

@@ -30,6 +30,13 @@ def is_declared(outcome: int, payload: bytes) -> bool:
     return outcome == Outcome.RAISED and payload.startswith(b"{")
 
 
+def error_type(payload: bytes) -> str:
+    """Return the name of the class of a handler's error, without its module."""
+    qualified_name, _, _ = payload.partition(b": ")
+    _, _, name = qualified_name.rpartition(b".")
+    return name.decode(errors="replace")
+
+
 def encode_invalid(message: str) -> bytes:
     """Describe a request that does not fit. Every caller reads this as a ``ValueError``."""
     return f"<request>.ValueError: {message}".encode(errors="backslashreplace")

@@ -1,0 +1,72 @@
+"""The ``calls`` command, which shows the recent calls of a member by name."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Final
+
+import click
+
+from trio_gossip._control.wire import ControlWireError, Tree
+from trio_gossip.cli.control.choice import cluster_options
+from trio_gossip.cli.control.client import ControlResponse, columns, iter_stream, show
+
+_TITLES: Final = (
+    *("call", "side", "state", "calls/s", "errors", "refused/s"),
+    *("median", "p99", "streams", "last error"),
+)
+
+
+@click.command()
+@cluster_options
+def calls(*, control: str, as_json: bool) -> None:
+    """Show the calls that a member has made and served in the last minute, by name.
+
+    A name is "failing" if over 5 % of its calls raised, timed out or were lost. Failing names come
+    first. Declared errors count as answers, and refusals are shown apart. --json adds the counts of
+    the last five minutes.
+    """
+    rows = tuple(iter_stream(control, "figures of calls", "calls"))
+    show(control, as_json, ControlResponse(rows), _read, _lines)
+
+
+def _read(response: ControlResponse) -> Tree:
+    """Decode the table, which arrives as chunks of JSON."""
+    try:
+        table: Tree = json.loads(b"".join(chunk for chunk, _ in response.rows))
+        list(_lines(table))  # fails if a field is absent or of the wrong type
+    except (ValueError, TypeError, KeyError) as error:
+        raise ControlWireError("invalid table of calls") from error
+    return table
+
+
+def _lines(table: Tree) -> Iterator[str]:
+    if table["calls"]:
+        yield from columns([_TITLES, *map(_cells, table["calls"])])
+    else:
+        yield "this member has made and served no calls"
+
+
+def _cells(row: Tree) -> list[str]:
+    last_error = "-"
+    if row["last_error"] is not None:
+        last_error = f"{row['last_error']}, {row['last_error_seconds_ago']:.0f} s ago"
+    return [
+        row["name"] or "(other names)",
+        row["side"],
+        "failing" if row["is_failing"] else "ok",
+        f"{row['rate']:.2f}",
+        f"{row['error_share']:.1%}",
+        f"{row['refusal_rate']:.2f}",
+        _duration(row["latency_median"]),
+        _duration(row["latency_p99"]),
+        str(row["open_streams"]),
+        last_error,
+    ]
+
+
+def _duration(seconds: float | None) -> str:
+    if seconds is None:
+        return "-"
+    return f"{seconds * 1000:.1f} ms" if seconds < 1 else f"{seconds:.1f} s"

@@ -1,0 +1,169 @@
+"""The recent figures of calls, and the table that the live page and ``trio-gossip calls`` show."""
+
+from __future__ import annotations
+
+import json
+import math
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias
+
+from trio_gossip._util.histogram import BOUNDS
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+BUCKET_SECONDS: Final = 10
+"""Seconds whose calls are counted together in the recent history of a name."""
+
+BUCKETS_KEPT: Final = 30
+"""Number of such periods in that history. Older calls remain only in the metrics."""
+
+MINUTE_BUCKETS: Final = 6
+"""Number of the newest periods, including the one in progress, that count as the last minute."""
+
+FAILING_SHARE: Final = 0.05
+"""Share of errors among a name's calls in the last minute above which the name is failing."""
+
+Side: TypeAlias = Literal["made", "served"]
+
+
+class Counts(NamedTuple):
+    """The calls of one period. ``calls`` includes the errors, but not the refusals."""
+
+    calls: int
+    errors: int
+    refusals: int
+
+
+class CallFigures(NamedTuple):
+    """The recent calls of one name and side, in a form that several processes can add up.
+
+    Attributes:
+        name: The handler's name, or None for all names beyond the limit.
+        rate: The calls per second in the last minute, without refusals.
+        durations: The number of those calls for each of ``BOUNDS``, and last of those above them.
+        longest: The duration of the longest of them.
+        last_error: The name of the latest error's type, however long ago that was.
+        history: The counts of the last ``BUCKETS_KEPT`` periods, oldest first.
+    """
+
+    name: str | None
+    side: Side
+    rate: float
+    refusal_rate: float
+    durations: list[int]
+    longest: float
+    open_streams: int
+    last_error: str | None
+    last_error_seconds_ago: float | None
+    history: list[Counts]
+
+
+def add_columns(rows: Iterable[Sequence[int]]) -> list[int]:
+    """Return the sum of each column."""
+    return [sum(column) for column in zip(*rows, strict=True)]
+
+
+def call_table(figures_by_member: Iterable[tuple[str, list[CallFigures] | None]]) -> dict[str, Any]:
+    """Return the JSON object with a row for each name and side, failing rows first.
+
+    Args:
+        figures_by_member: Each member's name with its figures, or with None if it gave none.
+    """
+    workers: list[str] = []
+    missing: list[str] = []
+    groups: dict[tuple[str | None, Side], list[CallFigures]] = {}
+    for member, figures in figures_by_member:
+        if figures is None:
+            missing.append(member)
+            continue
+        workers.append(member)
+        for part in figures:
+            groups.setdefault((part.name, part.side), []).append(part)
+    rows = sorted((_row(parts) for parts in groups.values()), key=_position)
+    return {"bucket_seconds": BUCKET_SECONDS, "workers": workers, "missing": missing, "calls": rows}
+
+
+def _position(row: dict[str, Any]) -> tuple[bool, bool, str, str]:
+    return not row["is_failing"], row["name"] is None, row["name"] or "", row["side"]
+
+
+def _row(parts: list[CallFigures]) -> dict[str, Any]:
+    """Add up the figures that several members have for one name and side."""
+    # The members have different clocks, so their periods are matched by age.
+    periods = zip(*(part.history for part in parts), strict=True)
+    history = [Counts(*add_columns(period)) for period in periods]
+    minute = Counts(*add_columns(history[-MINUTE_BUCKETS:]))
+    error_share = minute.errors / minute.calls if minute.calls else 0.0
+    durations = add_columns(part.durations for part in parts)
+    longest = max(part.longest for part in parts)
+    failed_last = min(parts, key=_error_age)
+    return {
+        "name": parts[0].name,
+        "side": parts[0].side,
+        "is_failing": error_share > FAILING_SHARE,
+        "rate": sum(part.rate for part in parts),
+        "error_share": error_share,
+        "refusal_rate": sum(part.refusal_rate for part in parts),
+        "latency_median": _quantile(0.5, durations, longest),
+        "latency_p99": _quantile(0.99, durations, longest),
+        "open_streams": sum(part.open_streams for part in parts),
+        "last_error": failed_last.last_error,
+        "last_error_seconds_ago": failed_last.last_error_seconds_ago,
+        "history": [counts._asdict() for counts in history],
+    }
+
+
+def _error_age(figures: CallFigures) -> float:
+    seconds = figures.last_error_seconds_ago
+    return math.inf if seconds is None else seconds
+
+
+def _quantile(share: float, durations: list[int], longest: float) -> float | None:
+    """Estimate a quantile, as if the durations between two bounds were evenly spread."""
+    rank = share * sum(durations)
+    for lower, upper, count in zip((0.0, *BOUNDS), (*BOUNDS, math.inf), durations, strict=True):
+        if count and rank <= count:
+            width = min(upper, longest) - lower
+            return lower + width * rank / count
+        rank -= count
+    return None
+
+
+# -- between the processes that share an HTTP address -----------------------------------
+
+
+def encode_figures(figures: list[CallFigures]) -> bytes:
+    """Encode a member's figures for the process that serves the page."""
+    return json.dumps(figures).encode()
+
+
+def decode_figures(data: bytes) -> list[CallFigures] | None:
+    """Return the figures that another process has sent, or None if they are malformed."""
+    try:
+        figures = [_decode_one(*fields) for fields in json.loads(data)]
+        # This fails for an infinite number or a lone surrogate, which no response can hold.
+        json.dumps(figures, allow_nan=False, ensure_ascii=False).encode()
+    except (ValueError, TypeError, OverflowError, RecursionError):
+        return None
+    return figures
+
+
+def _decode_one(*fields: Any) -> CallFigures:
+    """Convert each field to its type, or raise ValueError, TypeError or OverflowError."""
+    sent = CallFigures(*fields)
+    is_complete = len(sent.history) == BUCKETS_KEPT and len(sent.durations) == len(BOUNDS) + 1
+    if not is_complete or sent.side not in ("made", "served"):
+        raise ValueError("figures of another form")
+    error_age = sent.last_error_seconds_ago
+    return CallFigures(
+        name=None if sent.name is None else str(sent.name),
+        side=sent.side,
+        rate=float(sent.rate),
+        refusal_rate=float(sent.refusal_rate),
+        durations=[int(count) for count in sent.durations],
+        longest=float(sent.longest),
+        open_streams=int(sent.open_streams),
+        last_error=None if sent.last_error is None else str(sent.last_error),
+        last_error_seconds_ago=None if error_age is None else float(error_age),
+        history=[Counts(*map(int, counts)) for counts in sent.history],
+    )
