@@ -12,6 +12,15 @@ from tests.peers.test_alerts import needs_prometheus
 from tests.project.files import ROOT
 from trio_gossip.metrics import PREFIX
 
+
+def calls(name, **per_minute):
+    """Return the series of a call that is served at a steady rate of each outcome."""
+    return {
+        f'calls_total{{call="{name}",side="served",outcome="{outcome}"}}': f"0+{count}x10"
+        for outcome, count in per_minute.items()
+    }
+
+
 # Each case: ten minutes of some series, and the lines that the panel then shows.
 CASES = [
     ({'trouble{kind="slow",member="a"}': "0x10", 'ready{member="a"}': "1x10"}, []),
@@ -26,6 +35,11 @@ CASES = [
     (
         {f'job_running{{key="mail",member="{name}"}}': "1x10" for name in "ab"},
         ["two runners of the job mail"],
+    ),
+    (calls("greet", answered=96, raised=4, busy=100), []),
+    (
+        calls("greet", answered=94, raised=6, busy=100) | calls("ping", answered=1000, raised=0),
+        ["failing call greet"],
     ),
     ({"expiring_used_ratio": "0.79x10", "shared_used_ratio": "0.79x10"}, []),
     (

@@ -342,7 +342,7 @@ async def metrics_with_jobs():
     return {name: labels for name, labels in found.items() if name.startswith(f"{PREFIX}job_")}
 
 
-async def metrics_with_a_map():
+async def metrics_with_a_map_and_a_call():
     registry = CollectorRegistry()
     async with (
         MemoryNetwork().transport("a") as transport,
@@ -350,8 +350,14 @@ async def metrics_with_a_map():
     ):
         registry.register(ClusterCollector(a))
         a.expiring("sessions", ttl=60)
+
+        @a.answers("echo")
+        async def echo(question):
+            return question.payload
+
+        await a.ask("a", "echo", b"")
         found = exposed(generate_latest(registry).decode())
-    return {name: labels for name, labels in found.items() if "map" in labels}
+    return {name: labels for name, labels in found.items() if labels.keys() & {"map", "call"}}
 
 
 @pytest.mark.long
@@ -370,7 +376,7 @@ async def test_an_agent_exposes_the_metrics_used_by_the_alerts_and_dashboard(tmp
             while dropped not in known:
                 known = exposed(await in_thread(read, json.loads(info.stdout)["http"] + "metrics"))
     known |= await metrics_with_a_failed_member() | await metrics_with_jobs()
-    known |= await metrics_with_a_map()
+    known |= await metrics_with_a_map_and_a_call()
     for query, shown in queries():
         labels = {"instance", "job"}
         for name, chosen in re.findall(rf"({PREFIX}\w+)(?:{{(.+?)}})?", query):
