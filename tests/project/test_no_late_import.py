@@ -27,6 +27,8 @@ ROUTES = [
     "/",
     "/livez",
     "/readyz",
+    "/status",
+    "/data",
     "/members",
     "/calls",
     "/jobs",

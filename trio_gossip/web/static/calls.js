@@ -1,0 +1,89 @@
+// The card for calls, which covers all workers that share the page's address.
+
+const SVG = "http://www.w3.org/2000/svg";
+const BAR_MIN = 0.08; // of the plot's height, so that one error among thousands of calls is visible
+
+const callName = (call) => call.name ?? "(other names)";
+
+/** Fetch and render the calls. The member sends the failing ones first. */
+async function refreshCalls() {
+  const { calls, workers, missing, bucket_seconds: bucketSeconds } = await fetchJson("calls");
+  find("calls").hidden = !calls.length && !missing.length;
+  find("call-table").hidden = !calls.length;
+  find("call-scope").textContent = workers.length > 1 ? `last minute, ${workers.length} workers` : "last minute";
+  find("call-scope").title = workers.join(", ");
+  find("call-rows").replaceChildren(...calls.map((call) => makeCallRow(call, bucketSeconds)));
+  find("call-missing").hidden = !missing.length;
+  find("call-missing").textContent = `No figures from ${missing.join(", ")}.`;
+  const found = callProblems(calls);
+  if (missing.length) found.push({ card: "calls", tone: "suspect", name: listed(missing), text: "gave no figures" });
+  report("calls", found);
+}
+
+/** Return one problem for each failing name, also if it fails both as made and as served. */
+function callProblems(calls) {
+  const failing = calls.filter((call) => call.is_failing);
+  return [...new Set(failing.map(callName))].map((name) => {
+    const sides = failing.filter((call) => callName(call) === name);
+    const shares = sides.map((call) => `${percent(call.error_share)} of calls ${call.side}`).join(" and ");
+    // The side that serves a call knows what its handler raised.
+    const { last_error: error } = sides.find((call) => call.side === "served") ?? sides[0];
+    return { card: "calls", tone: "failed", name, text: `fails in ${shares}${error ? `; last error: ${error}` : ""}` };
+  });
+}
+
+function makeCallRow(call, bucketSeconds) {
+  const name = element("td", "", "call");
+  name.append(element("b", callName(call)), " ", element("span", call.side, "tag"));
+  if (call.last_error) {
+    const { distance } = partsOf(Date.now() / 1000 - call.last_error_seconds_ago);
+    name.append(element("small", `${call.last_error}, ${distance}`));
+  }
+  const plot = element("td", "", "plot");
+  plot.append(makePlot(call.history, bucketSeconds));
+  const figure = (heading, value, format, kind = "") => makeCell(heading, value === null ? "–" : format(value), `figure ${value ? kind : "none"}`);
+  const row = element("tr", "", call.is_failing ? "failed" : call.rate || call.open_streams ? "alive" : "absent");
+  row.append(
+    name,
+    plot,
+    figure("Rate", call.rate, perSecond),
+    figure("Errors", call.error_share, percent, "errors"),
+    figure("Refused", call.refusal_rate, perSecond),
+    figure("Median", call.latency_median, duration),
+    figure("p99", call.latency_p99, duration),
+    figure("Streams", call.open_streams, String),
+  );
+  return row;
+}
+
+const perSecond = (rate) => `${rounded(rate).toLocaleString("en")}/s`;
+const duration = (seconds) => (seconds >= 1 ? `${rounded(seconds)} s` : `${rounded(seconds * 1000)} ms`);
+
+/** Build a plot with a bar for each bucket: errors at the bottom, then answers, then refusals. */
+function makePlot(history, bucketSeconds) {
+  const plot = document.createElementNS(SVG, "svg");
+  plot.setAttribute("viewBox", `0 0 ${history.length} 1`);
+  plot.setAttribute("preserveAspectRatio", "none");
+  plot.setAttribute("role", "img");
+  const total = (field) => history.reduce((sum, bucket) => sum + bucket[field], 0);
+  const title = document.createElementNS(SVG, "title");
+  const totals = [counted(total("calls"), "call"), counted(total("errors"), "error"), counted(total("refusals"), "refusal")];
+  title.textContent = `${totals.join(", ")} in ${rounded((history.length * bucketSeconds) / 60)} minutes`;
+  plot.append(title);
+  const highest = Math.max(...history.map(({ calls, refusals }) => calls + refusals));
+  history.forEach(({ calls, errors, refusals }, at) => {
+    // Each bar starts at the bottom, and covers the lower part of the one before.
+    if (refusals) plot.append(makeBar(at, (calls + refusals) / highest, "refusals"));
+    if (calls) plot.append(makeBar(at, calls / highest, "answers"));
+    if (errors) plot.append(makeBar(at, errors / highest, "errors"));
+  });
+  return plot;
+}
+
+function makeBar(at, share, kind) {
+  const bar = document.createElementNS(SVG, "rect");
+  const height = Math.max(share, BAR_MIN);
+  const attributes = { x: at + 0.1, width: 0.8, y: 1 - height, height, class: kind };
+  for (const [name, value] of Object.entries(attributes)) bar.setAttribute(name, value);
+  return bar;
+}

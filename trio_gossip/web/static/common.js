@@ -1,0 +1,103 @@
+"use strict";
+// What all parts of the live page share. The server joins the scripts into one, with this first.
+// Data from the network is always inserted as text, never as markup.
+
+const ROWS_SHOWN = 100;
+const WITH_ZONE = { timeZoneName: "short" };
+const TIMEOUT_MS = 5000; // a stopped process keeps its connections open, but never responds
+
+const find = (id) => document.getElementById(id);
+const members = new Map(); // name -> member record
+const flashes = new Map(); // name -> time of its last event
+const keys = { state: new Map(), shared: new Map() };
+const view = { chosen: null, places: [], drawing: false, source: null, local: "", troubles: [], short: new Map() };
+
+function element(kind, text = "", className = "") {
+  const made = document.createElement(kind);
+  made.textContent = text;
+  if (className) made.className = className;
+  return made;
+}
+
+async function fetchJson(path) {
+  const response = await fetch(path, { cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
+  if (!response.ok) throw new Error(`${path}: ${response.status}`);
+  return response.json();
+}
+
+/** Build a cell. A narrow table has no head, and shows `heading` in the cell. */
+function makeCell(heading, text, className) {
+  const cell = element("td", text, className);
+  cell.dataset.heading = heading;
+  return cell;
+}
+
+/** Format a share from 0 to 1. Only nothing at all reads "0 %". */
+function percent(share) {
+  if (share > 0 && share < 0.001) return "< 0.1 %";
+  return `${Number((100 * share).toFixed(share < 0.1 ? 1 : 0))} %`;
+}
+
+const rounded = (number) => (number >= 10 ? Math.round(number) : Number(number.toPrecision(2)));
+const counted = (count, noun) => `${count.toLocaleString("en")} ${noun}${count === 1 ? "" : "s"}`;
+
+const waiting = new Set();
+
+/** Run an action once per batch of events: a thousand members may join at the same time. */
+function later(action) {
+  if (!waiting.size) {
+    queueMicrotask(() => {
+      const actions = [...waiting];
+      waiting.clear();
+      for (const each of actions) each();
+    });
+  }
+  waiting.add(action);
+}
+
+// -- times ------------------------------------------------------------------------------
+
+/** Describe a moment by its distance from now and by the clock, with the date unless it is today. */
+function partsOf(seconds, mayBeAhead = false) {
+  const moment = new Date(seconds * 1000);
+  const isToday = moment.toDateString() === new Date().toDateString();
+  const past = Date.now() / 1000 - seconds;
+  const isAhead = mayBeAhead && past < 0;
+  const age = isAhead ? -past : Math.max(past, 0);
+  const [size, unit] = [[86400, "days"], [3600, "h"], [60, "min"]]
+    .find(([length]) => age >= 2 * length) ?? [1, "s"];
+  const clock = [...(isToday ? [] : [moment.toLocaleDateString()]), moment.toLocaleTimeString([], WITH_ZONE)];
+  const span = `${Math.floor(age / size)} ${unit}`;
+  return { clock, distance: isAhead ? `in ${span}` : `${span} ago` };
+}
+
+function momentOf(seconds) {
+  const { clock, distance } = partsOf(seconds);
+  return `${clock.join(", ")} (${distance})`;
+}
+
+// -- long names -------------------------------------------------------------------------
+
+/**
+ * Map each name to an abbreviation of about `room` characters, unique if possible. Orchestrators give
+ * names a common prefix, so keep `head` characters of it and then the last part in which they differ.
+ */
+function shortened(names, room, head) {
+  const kept = room - head - 1;
+  const cut = (name, back) => {
+    if (name.length <= room) return name;
+    const end = Math.max(name.length - back, head + kept);
+    return `${name.slice(0, head)}…${name.slice(end - kept, end)}${end < name.length ? "…" : ""}`;
+  };
+  const longest = names.reduce((most, name) => Math.max(most, name.length), 0);
+  let [best, different] = [names, 0];
+  for (let back = 0; back < longest && different < names.length; back += Math.ceil(kept / 2)) {
+    const tried = names.map((name) => cut(name, back));
+    const { size } = new Set(tried);
+    if (size > different) [best, different] = [tried, size];
+  }
+  return new Map(names.map((name, at) => [name, best[at]]));
+}
+
+/** Abbreviate the member names in a text as the list does. */
+const brief = (text) => text.replace(/[^\s,:]+/g, (word) => view.short.get(word) ?? word);

@@ -1,0 +1,75 @@
+// The card for jobs.
+
+const JOB_TONES = { waiting: "suspect", running: "alive", scheduled: "alive", done: "left", unoffered: "suspect" };
+const JOB_PROBLEMS = ["two runners", "overdue", "failing"];
+
+/** Fetch and render the jobs. The member sends those that need attention first. */
+async function refreshJobs() {
+  const jobs = (await fetchJson("jobs")).jobs.map(asShown);
+  find("jobs").hidden = !jobs.length;
+  find("job-counts").textContent = [...Object.keys(JOB_TONES), ...JOB_PROBLEMS]
+    .map((word) => [jobs.filter((job) => job.state === word || job.problem === word).length, word])
+    .filter(([count]) => count).map((pair) => pair.join(" ")).join(", ");
+  const wanted = find("filter").value.trim().toLowerCase();
+  const text = (job) => [job.key, job.tag, job.state, job.problem, job.last_error, job.last_message, ...job.runners.map(({ name }) => name)].join(" ");
+  const found = jobs.filter((job) => text(job).toLowerCase().includes(wanted));
+  find("job-rows").replaceChildren(...found.slice(0, ROWS_SHOWN).flatMap(makeJobRows));
+  const more = found.length - ROWS_SHOWN;
+  find("more-jobs").textContent = more > 0 ? `and ${more} more; search above for a key or a runner` : "";
+  report("jobs", jobs.flatMap(jobProblems));
+}
+
+function jobProblems(job) {
+  const about = { card: "jobs", name: job.key };
+  if (!job.problem) return job.state === "waiting" ? [{ ...about, tone: "suspect", text: "has no runner" }] : [];
+  const what = job.problem === "two runners" ? "has two runners" : `is ${job.problem}`;
+  return [{ ...about, tone: "failed", text: job.last_error ? `${what}; last error: ${job.last_error}` : what }];
+}
+
+/** Call a job "scheduled" between its runs. One that no member offers is not "overdue". */
+function asShown(job) {
+  const state = job.state === "running" && job.is_idle ? "scheduled" : job.state;
+  return { ...job, state, problem: state === "unoffered" && job.problem === "overdue" ? null : job.problem };
+}
+
+/** Build a job's table row, and a second one with its schedule and its last outcome, error and success. */
+function makeJobRows(job) {
+  const key = element("td", job.tag ? `${job.key} ` : job.key);
+  if (job.tag) key.append(element("span", job.tag, "tag"));
+  const runners = element("td", "", "runners");
+  runners.append(...job.runners.map(({ name }) => element("div", view.short.get(name) ?? name)));
+  runners.title = job.runners.map(({ name }) => name).join(", ");
+  const offers = element("td", job.offers.length, "number");
+  offers.title = job.offers.join(", ");
+  const row = element("tr", "", job.problem ? "failed" : JOB_TONES[job.state]);
+  const state = element("td", job.problem ?? job.state, "state");
+  row.append(key, state, runners, makeMoment("Last run", job.last_start), makeMoment("Next due", job.next_due, true), offers);
+  const notes = [
+    job.schedule && `${job.schedule} (${job.zone})`,
+    outcomeOf(job),
+    job.last_error && `last error: ${[job.last_error, job.last_message].filter(Boolean).join(": ")}`,
+    job.last_success && `last success: ${momentOf(job.last_success)}`,
+  ].filter(Boolean);
+  if (!notes.length) return [row];
+  const [note, cell] = [element("tr", "", "note"), element("td")];
+  cell.colSpan = 6;
+  cell.append(...notes.map((text) => element("div", text)));
+  note.append(cell);
+  row.classList.add("ended");
+  return [row, note];
+}
+
+function makeMoment(heading, seconds, mayBeAhead = false) {
+  const cell = makeCell(heading, "", "moment");
+  if (seconds === null) return cell;
+  const { clock, distance } = partsOf(seconds, mayBeAhead);
+  cell.append(distance, ...clock.map((text) => element("small", text)));
+  return cell;
+}
+
+function outcomeOf(job) {
+  const seconds = job.last_duration;
+  const took = seconds === null ? "" : ` after ${seconds.toFixed(seconds >= 10 ? 0 : 2)} s`;
+  const failures = job.failures > 1 ? `${job.failures} failures` : null;
+  return [job.last_outcome && `last run: ${job.last_outcome}${took}`, failures].filter(Boolean).join(", ");
+}

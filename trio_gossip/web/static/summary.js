@@ -1,0 +1,75 @@
+// The top of the page, which answers "is anything wrong?"
+
+const NAMES_LISTED = 5;
+const CARD_TITLES = { members: "Members", calls: "Calls", jobs: "Jobs", data: "Data" };
+const DATA_TROUBLES = ["no room", "skipping", "wrong clock"];
+const TROUBLE_VERBS = { "no room": "has", "wrong clock": "has a" };
+const TRAFFIC = {
+  encrypted: ["alive", "All traffic between this member and others is encrypted."],
+  "partly encrypted": ["suspect", "This member has keys or TLS, but sends or accepts some plain traffic."],
+  "not encrypted": ["suspect", "Anyone on the network can read and forge this member's traffic."],
+  "private transport": ["alive", "Traffic has no keys or TLS, but its transport declares itself protected."],
+};
+
+// The latest problems from each source. Each is { card, tone, name, text }, and reads "name text".
+const problems = { status: [], calls: [], jobs: [], data: [], members: [] };
+
+const isCutOff = () => view.troubles.some(({ kind }) => kind === "cut off");
+
+function listed(names) {
+  const more = names.length - NAMES_LISTED;
+  return names.slice(0, NAMES_LISTED).join(", ") + (more > 0 ? ` and ${more} more` : "");
+}
+
+async function refreshStatus() {
+  const status = await fetchJson("status");
+  const wasCutOff = isCutOff();
+  view.troubles = status.troubles;
+  showBadge("ready", status.is_ready ? "ready" : "not ready", status.is_ready ? "alive" : "failed", status.cause ?? "");
+  showBadge("traffic", status.traffic, ...TRAFFIC[status.traffic]);
+  showLink();
+  if (isCutOff() !== wasCutOff) show();
+  const found = status.troubles.map(({ kind, text }) => ({
+    card: DATA_TROUBLES.includes(kind) ? "data" : "members",
+    tone: kind === "cut off" ? "failed" : "suspect",
+    name: "This member",
+    text: `${TROUBLE_VERBS[kind] ?? "is"} ${kind}: ${text}`,
+  }));
+  if (!status.is_ready) found.push({ card: "members", tone: "failed", name: "This member", text: `is not ready: ${status.cause}` });
+  report("status", found);
+}
+
+function showBadge(id, text, tone, explanation) {
+  Object.assign(find(id), { textContent: text, className: `badge ${tone}`, title: explanation, hidden: false });
+}
+
+/** Replace the problems from one source. Unchanged ones are left alone, to keep focus and selection. */
+function report(source, found) {
+  if (JSON.stringify(found) === JSON.stringify(problems[source])) return;
+  problems[source] = found;
+  showSummary();
+}
+
+function showSummary() {
+  const all = Object.values(problems).flat();
+  const serious = all.filter(({ tone }) => tone === "failed");
+  const sorted = [...serious, ...all.filter(({ tone }) => tone !== "failed")];
+  // Without a connection, the page cannot know that nothing is wrong.
+  find("summary").hidden = view.isGone !== false;
+  find("summary").className = `card ${sorted[0]?.tone ?? "alive"}`;
+  find("verdict").textContent = all.length ? counted(all.length, "problem") : "No problems";
+  const rows = sorted.slice(0, ROWS_SHOWN).map(makeProblem);
+  if (all.length > ROWS_SHOWN) rows.push(element("li", `and ${all.length - ROWS_SHOWN} more`, "none"));
+  find("trouble").replaceChildren(...rows);
+}
+
+function makeProblem({ card, tone, name, text }) {
+  const link = element("a");
+  link.href = `#${card}`;
+  const sentence = element("span");
+  sentence.append(element("b", name), ` ${text}`);
+  link.append(element("span", CARD_TITLES[card], "where"), sentence);
+  const row = element("li", "", tone);
+  row.append(link);
+  return row;
+}
