@@ -24,14 +24,14 @@ class Deadline:
 
     def __init__(self, name: str, seconds: float) -> None:
         self._name = name
-        self._seconds = seconds
+        self.seconds = seconds
         self.at = trio.current_time() + seconds
         self.is_counted = False
         self.unresponsive: str | None = None
 
     def error(self) -> CallTimeoutError:
         """Return the error for the caller."""
-        return CallTimeoutError(f"the call {self._name!r} did not end within {self._seconds:g} s")
+        return CallTimeoutError(f"the call {self._name!r} did not end within {self.seconds:g} s")
 
     async def limit(self, call: Awaitable[bytes]) -> bytes:
         """Await a call, and raise CallTimeoutError at the deadline."""

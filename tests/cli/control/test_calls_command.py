@@ -1,0 +1,47 @@
+"""The command that shows a member's calls."""
+
+import json
+
+import pytest
+
+from tests.cli.processes import run
+from trio_gossip import AnswerError, start_member
+from trio_gossip._control import handlers
+
+pytestmark = [pytest.mark.long, pytest.mark.sockets]
+
+
+@pytest.fixture
+def member(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
+    with start_member("a", "127.0.0.1:0", control=True) as started:
+        yield started
+
+
+def test_failing_calls_come_first(member):
+    assert run("calls").stdout == "this member has made and served no calls\n"
+    for name in ("divide", "invert"):
+        member.answers_json(name)(lambda number: 1 / number)
+    member.ask_json("a", "divide", 1)
+    with pytest.raises(AnswerError):
+        member.ask_json("a", "invert", 0)
+
+    _, *lines = run("calls").stdout.splitlines()
+    assert [line.split()[:3] for line in lines[::2]] == [
+        ["invert", "made", "failing"],
+        ["divide", "made", "ok"],
+    ]
+    assert "ZeroDivisionError" in lines[0]
+    table = json.loads(run("calls", "--json").stdout)
+    assert table["workers"] == ["a"]
+    assert [row["error_share"] for row in table["calls"]] == [1, 1, 0, 0]
+
+
+def test_a_member_without_the_request_gets_advice(member, monkeypatch):
+    def refuse(_):
+        raise handlers._unknown("calls")
+
+    monkeypatch.setattr(handlers.Control, "_list_calls", refuse)
+    done = run("calls")
+    assert done.exit_code == 1
+    assert "without figures of calls: upgrade it" in done.stderr
