@@ -25,6 +25,15 @@ def to_white_space(text: str) -> bytes:
     return _START + bits.encode().translate(_TO_SPACE)
 
 
+def from_white_space(space: bytes, length_max: int) -> bytes | None:
+    """Decode up to ``length_max`` bytes of that JSON. Return None for other white space."""
+    if not space.startswith(_START):
+        return None
+    bits = space[len(_START) :].translate(_TO_BITS)
+    packed = int(bits, 2).to_bytes(len(bits) // 8)
+    return zlib.decompressobj(-15).decompress(packed, length_max)
+
+
 def split_marks(data: bytes) -> tuple[bytes, Any, bool]:
     """Split a payload into its value's JSON, its marks as parsed JSON, and its flag ``omit``.
 
@@ -32,12 +41,11 @@ def split_marks(data: bytes) -> tuple[bytes, Any, bool]:
     exception.
     """
     body = data.rstrip(b" \t")
-    if not data.startswith(_START, len(body)):
-        return data, None, False
-    bits = data[len(body) + len(_START) :].translate(_TO_BITS)
-    packed = int(bits, 2).to_bytes(len(bits) // 8)
     inflated_max = 16 * len(data) + 65536  # keeps a small payload from inflating into a large one
-    omit, tree = json.loads(zlib.decompressobj(-15).decompress(packed, inflated_max))
+    text = from_white_space(data[len(body) :], inflated_max)
+    if text is None:
+        return data, None, False
+    omit, tree = json.loads(text)
     return body, tree, bool(omit)
 
 

@@ -5,21 +5,24 @@ The declared type alone decides which classes are created. A payload never names
 
 from __future__ import annotations
 
-import json
 import re
 from contextlib import suppress
-from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, get_args, get_origin
 
-import attrs
-
 from trio_gossip._api.typed.deferred import complete
-from trio_gossip._api.typed.hints import is_model, is_record, union_classes
-from trio_gossip._api.typed.marks import attach, detach
+from trio_gossip._api.typed.hints import is_record, union_classes
+from trio_gossip._api.typed.libraries import Msgspec, Pydantic, with_pydantic, without_parameters
+from trio_gossip._api.typed.marks import detach, encode_marks
 from trio_gossip._api.typed.round_trip import HIDDEN_SECRET, find_change, is_equal
-from trio_gossip._api.typed.second_reading import Reshaping, copy_unset, find_reshaping
-from trio_gossip._api.typed.shapes import is_unchanged, needs_conversion, schema_types
-from trio_gossip._api.typed.unset import apply_marks, find_marks, without_omitted, without_unset
+from trio_gossip._api.typed.second_reading import copy_unset
+from trio_gossip._api.typed.shapes import is_unchanged, needs_conversion
+from trio_gossip._api.typed.unset import (
+    apply_marks,
+    encode_unset,
+    find_marks,
+    without_omitted,
+    without_unset,
+)
 from trio_gossip._util.text import in_one_line
 
 if TYPE_CHECKING:
@@ -31,9 +34,6 @@ PROBLEMS_NAMED: Final = 5
 """Maximum number of fields that an error names for one payload. The others are only counted."""
 
 _PROBLEM_CHARACTERS: Final = 300
-
-_DEFERRED: Final = frozenset(["generator", "table"])
-"""The types of a schema whose values pydantic leaves unvalidated; see ``deferred.py``."""
 
 
 class Codec:
@@ -53,19 +53,19 @@ class Codec:
 
     def __init__(self, kind: Any, what: str) -> None:
         self.what = what
-        self._class: Any = _without_parameters(kind) if is_record(kind) else object
+        self._class: Any = without_parameters(kind) if is_record(kind) else object
         if isinstance(kind, str):
             raise TypeError(f"{what} needs the type itself, not its name {kind!r}")
         try:
-            self._pydantic = _with_pydantic(kind)
-            library = self._pydantic or _Msgspec(kind)
+            self._pydantic = with_pydantic(kind)
+            library = self._pydantic or Msgspec(kind, Codec)
         except ModuleNotFoundError as error:
             text = f'a declaration needs {error.name}: install it, or the extra "types"'
             raise ModuleNotFoundError(text, name=error.name) from None
         except (TypeError, NameError, NotImplementedError) as error:
             # msgspec raises the last for attrs features that it lacks, such as ``takes_self``.
             raise TypeError(f"{what} cannot have the type {kind!r}: {error}") from None
-        self.library: _Pydantic | _Msgspec = library
+        self.library: Pydantic | Msgspec = library
         self.dump_unchecked: Callable[[object], bytes] = library.dump
         self._load_json: Callable[[bytes], Any] = library.load
         self._choices = union_classes(kind)
@@ -75,10 +75,12 @@ class Codec:
         """Encode what a handler returns, which may be a dict or an ORM's row for a model."""
         # Validators expect input, and may refuse or change a value that is of the type already.
         # So the value is first tried as it is, if pydantic checks types while it writes.
-        is_checked = self._pydantic is not None and not self._pydantic.types & _DEFERRED
+        is_checked = self._pydantic is not None and not self._pydantic.is_deferred
         if is_checked and not needs_conversion(value, self._records):
-            with suppress(TypeError):  # it is of another type, which conversion may mend
+            try:
                 return self.dump(value)
+            except TypeError:  # it is of another type, which conversion may mend
+                pass
         try:
             converted = self._pydantic.convert(value) if self._pydantic else value
         except Exception as error:
@@ -94,16 +96,18 @@ class Codec:
             expected = self._class.__name__
             found = type(value).__name__
             raise TypeError(f"{self.what} must be {expected}, not {found}")
+        writer = self.library.plain_writer
+        if writer is not None and (payload := writer.try_dump(value)) is not None:
+            return payload
+        return self._dump_any(value)
 
-        types = self._pydantic.types if self._pydantic else set[str]()
-        has_defaults = "default" in types
-        marks = None
+    def _dump_any(self, value: object) -> bytes:
+        """Encode a value with every check, as any type allows."""
         try:
-            if types & _DEFERRED:
+            if self.library.is_deferred:
                 value = complete(value, validate=False)
             data = self.dump_unchecked(value)
-            if self.library.may_have_unset:
-                marks = find_marks(value, omit=False)
+            encoded_marks = encode_unset(value) if self.library.may_have_unset else b""
         except Exception as error:
             raise self._misfit(error) from None
 
@@ -117,8 +121,9 @@ class Codec:
         # JSON with a hidden secret gets the closer look whatever == says. The search for one byte
         # comes first because it is faster.
         if is_unchanged(value, read) and not (b"*" in data and HIDDEN_SECRET in data):
-            return attach(data, marks, omit=False)
+            return data + encoded_marks
 
+        has_defaults = self._pydantic is not None and "default" in self._pydantic.types
         if has_defaults and (marked := self._omit_defaults(value, data, read)):
             return marked
         # The first reading may normalize the value, if it loses nothing and a second one keeps it.
@@ -129,7 +134,7 @@ class Codec:
             raise TypeError(f"{self.what} cannot be sent: {change}")
         if not self._pydantic:  # msgspec writes a subclass's further fields, which may be private
             data = self.dump_unchecked(read)
-        return attach(data, marks, omit=False)
+        return data + encoded_marks
 
     def _misfit(self, error: Exception) -> TypeError:
         return TypeError(f"{self.what} does not fit its type: {_describe(error)}")
@@ -148,12 +153,12 @@ class Codec:
         if not self._pydantic:
             return None
         with suppress(Exception):  # the caller reports the original problem
-            marked = attach(data, find_marks(value, omit=True), omit=True)
+            encoded_marks = encode_marks(find_marks(value, omit=True), omit=True)
+            marked = data + encoded_marks
             read = self._load(marked)
             if is_equal(read, outcome):  # the defaults make no difference
                 return None
-            # The same two checks as in `dump`: one reading loses nothing, a second changes nothing.
-            encoded_marks = marked[len(data) :]
+            # As in `_dump_any`: one reading loses nothing, and a second changes nothing.
             read_again = self._load(self.dump_unchecked(read) + encoded_marks)
             if find_change(value, read, self._choices, data, exact=False):
                 return None
@@ -171,14 +176,14 @@ class Codec:
             body = without_omitted(body, marks)
         value = self._load_json(body)
         apply_marks(value, marks)
-        self._correct_unset(value, body, marks)
+        reshaping = self.library.reshaping
+        if reshaping.has_sets or reshaping.may_move or reshaping.may_rename:
+            self._correct_unset(value, body, marks)
         return value
 
     def _correct_unset(self, value: object, body: bytes, marks: Marks) -> None:
         """Find the unset fields that validation has moved or renamed; see ``second_reading.py``."""
         reshaping = self.library.reshaping
-        if not (reshaping.has_sets or reshaping.may_move or reshaping.may_rename):
-            return
         # Equal JSON says nothing about a set, to which no marks have been applied.
         if not reshaping.has_sets and self._is_as_sent(value, body):
             return
@@ -214,193 +219,12 @@ class Codec:
             raise ValueError(f"{what or self.what} does not fit: {_describe(error)}") from None
 
 
-def _without_parameters(kind: Any) -> Any:
-    """Return ``Page`` for the pydantic model ``Page[int]``, and any other class as it is."""
-    return getattr(kind, "__pydantic_generic_metadata__", {}).get("origin") or kind
-
-
 def _outer_records(kind: Any) -> tuple[type, ...]:
     """Return the records that a type names, without those in their fields."""
     origin = get_origin(kind) or kind
     if is_record(origin):
-        return (_without_parameters(origin),)
+        return (without_parameters(origin),)
     return tuple(record for argument in get_args(kind) for record in _outer_records(argument))
-
-
-def _with_pydantic(kind: Any) -> _Pydantic | None:
-    """Return the functions for a type, or None if pydantic does not know it."""
-    import pydantic
-
-    try:
-        adapter: pydantic.TypeAdapter[Any] = pydantic.TypeAdapter(kind)
-    except pydantic.PydanticSchemaGenerationError:
-        return None
-    except pydantic.PydanticUserError as error:
-        raise TypeError(error.message) from None
-    return _Pydantic(adapter)
-
-
-class _Pydantic:
-    """The calls to pydantic for one type."""
-
-    def __init__(self, adapter: Any) -> None:
-        self._adapter = adapter
-
-    @cached_property
-    def types(self) -> set[str]:
-        """The types in the schema, which may be incomplete until its first use."""
-        return set(schema_types(self.schemas))
-
-    @property
-    def schemas(self) -> list[Any]:
-        """The type's schema, as the only item."""
-        return [dict(self._adapter.core_schema)]
-
-    @cached_property
-    def may_have_unset(self) -> bool:
-        """Whether a value may have unset fields."""
-        return {"model", "default"} <= self.types
-
-    @cached_property
-    def reshaping(self) -> Reshaping:
-        """What validation may do to the parts of a value."""
-        return find_reshaping(self.schemas)
-
-    def convert(self, value: object) -> object:
-        """Validate a result, as FastAPI does."""
-        # Outside a record, a type such as Base64Str would decode a value that is decoded already.
-        may_decode = self.types & {"function-after", "json"}
-        if may_decode and not self.types & {"model", "dataclass"}:
-            return value
-        return self._adapter.validator.validate_python(value, from_attributes=True, by_name=True)
-
-    def dump(self, value: object) -> bytes:
-        """Write names, not aliases: a serialization alias would not be read back."""
-        write: Callable[..., bytes] = self._adapter.serializer.to_json
-        if not self.types & _DEFERRED:
-            try:
-                return write(value, by_alias=False, round_trip=True, warnings="error")
-            except ValueError:
-                # Only a default may be of another type than its field. For any other value that
-                # does not fit, this raises again.
-                write(value, round_trip=True, warnings="error", exclude_defaults=True)
-                if "default" not in self.types:
-                    raise
-        return write(value, by_alias=False, round_trip=True, warnings=False)
-
-    def load(self, data: bytes) -> Any:
-        """Validate JSON."""
-        validator = self._adapter.validator
-        if "generator" in self.types:  # validate_json takes text for an Iterable
-            with suppress(ValueError):  # a strict type accepts only JSON
-                value = validator.validate_python(json.loads(data), by_alias=True, by_name=True)
-                return complete(value, validate=True)
-        value = validator.validate_json(data, by_alias=True, by_name=True)
-        return complete(value, validate=True) if self.types & _DEFERRED else value
-
-
-class _Msgspec:
-    """The calls to msgspec for a type that pydantic does not know. The type may contain models.
-
-    Attributes:
-        dump: Encodes a value.
-        load: Decodes and validates JSON.
-    """
-
-    def __init__(self, kind: Any) -> None:
-        import msgspec
-        import msgspec.inspect
-
-        self._description = msgspec.inspect.type_info(kind)
-        models = _find_models(self._description)
-        self._models = models
-
-        def dump_model(value: object) -> object:
-            codec = next((models[base] for base in type(value).__mro__ if base in models), None)
-            if codec is None:
-                raise TypeError(f"{type(value).__name__} is not part of the type")
-            without_marks = codec.dump(value).rstrip()  # they follow the payload as a whole
-            return msgspec.Raw(without_marks)
-
-        def load_model(model: type, value: object) -> object:
-            return models[model].load(msgspec.json.encode(value))
-
-        self.dump = msgspec.json.Encoder(enc_hook=dump_model).encode
-        self.load = msgspec.json.Decoder(kind, dec_hook=load_model).decode
-
-    @property
-    def schemas(self) -> list[Any]:
-        """The pydantic schemas of the models in the type."""
-        return [schema for codec in self._models.values() for schema in codec.library.schemas]
-
-    @cached_property
-    def may_have_unset(self) -> bool:
-        """Whether a value may have unset fields."""
-        return any(codec.library.may_have_unset for codec in self._models.values())
-
-    @cached_property
-    def reshaping(self) -> Reshaping:
-        """What validation may do to the parts of a value."""
-        import msgspec.inspect
-
-        reshaping = find_reshaping(self.schemas)
-        sets = (msgspec.inspect.SetType, msgspec.inspect.FrozenSetType)
-        for part in _msgspec_parts(self._description):
-            if isinstance(part, sets) and _find_models(part.item_type):
-                reshaping.has_sets = True
-        return reshaping
-
-
-def _msgspec_parts(description: Any) -> list[Any]:
-    """Return all the nodes in msgspec's description of a type."""
-    import msgspec
-
-    found: dict[int, Any] = {}
-    # The description is a graph of structs and tuples, with cycles if the type is recursive.
-    pending: list[Any] = [description]
-    while pending:
-        part = pending.pop()
-        if type(part) is tuple:
-            pending += part
-        elif isinstance(part, msgspec.Struct) and id(part) not in found:
-            found[id(part)] = part
-            pending += msgspec.structs.astuple(part)
-    return list(found.values())
-
-
-def _find_models(description: Any) -> dict[object, Codec]:
-    """Return a codec for each pydantic model in a type, which msgspec cannot convert itself.
-
-    Args:
-        description: msgspec's description of the type.
-
-    Raises:
-        TypeError: The type contains a class that cannot be sent. msgspec itself would reject that
-            class only when a value arrives.
-    """
-    import msgspec.inspect
-
-    models: dict[object, Codec] = {}
-    for part in _msgspec_parts(description):
-        if isinstance(part, msgspec.inspect.CustomType):
-            if not is_model(part.cls):
-                raise TypeError(f"{part.cls.__name__} is no model, dataclass or attrs class")
-            # A value of a generic model may have been made without the parameters.
-            for model in {part.cls, _without_parameters(part.cls)}:
-                models[model] = Codec(model, model.__name__)
-        elif isinstance(part, msgspec.inspect.DataclassType):
-            _check_public(part.cls)
-    return models
-
-
-def _check_public(kind: type) -> None:
-    """Raise TypeError if an attrs class needs a private field, which msgspec does not write."""
-    if not attrs.has(kind):
-        return
-    for field in attrs.fields(kind):
-        is_made_by_instance = not field.init and field.default is not attrs.NOTHING
-        if field.name.startswith("_") and not is_made_by_instance:
-            raise TypeError(f"{kind.__name__}.{field.name} is private, and would not be sent")
 
 
 def _describe(error: Exception) -> str:

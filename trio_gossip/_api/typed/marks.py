@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import json
 from enum import IntEnum
+from functools import lru_cache
 from typing import Any, Final, TypeAlias
 
 import attrs
 
-from trio_gossip._util.white_space import split_marks, to_white_space
+from trio_gossip._util.white_space import from_white_space, split_marks, to_white_space
 
 
 class Flag(IntEnum):
@@ -76,27 +77,54 @@ Mark: TypeAlias = Flag | UnsetWithParts | Column | Marks
 
 _UNSET: Final = Flag.UNSET  # looking a member up in its enum is slow
 
+# A program's values have few different marks, and compressing them costs more than a small value's
+# JSON. So the latest ones are kept. Only short ones are, which limits the memory that they take.
+_CACHED: Final = 256
+_SHORT_TEXT: Final = 512
+_SHORT_SPACE: Final = 2048
 
-def attach(data: bytes, marks: Marks | None, *, omit: bool) -> bytes:
-    """Append marks to JSON, without a line break, which would split a line-based stream.
+
+def encode_marks(marks: Marks | None, *, omit: bool) -> bytes:
+    """Return the white space to append to JSON. It has no line break, which would split a stream.
 
     Args:
-        data: The JSON of a value.
-        marks: The marks of that value.
+        marks: The marks of the value.
         omit: Whether the receiver is to remove the omitted fields before it validates the JSON.
     """
     if marks is None:
-        return data
-    return data + to_white_space(_ENCODER.encode([int(omit), marks]))
+        return b""
+    text = _ENCODER.encode([int(omit), marks])
+    return _encode_short(text) if len(text) < _SHORT_TEXT else to_white_space(text)
 
 
 def detach(data: bytes) -> tuple[bytes, Marks | None, bool]:
-    """Return the three arguments from which :func:`attach` has made a payload.
+    """Split a payload into its JSON and the two arguments of :func:`encode_marks`.
 
-    Marks that cannot be decoded at all may raise any exception.
+    Payloads may share the marks, so do not change them. Marks that cannot be decoded at all may
+    raise any exception.
     """
+    body = data.rstrip(b" \t")
+    space = data[len(body) :]
+    if not space:
+        return data, None, False
+    if len(space) < _SHORT_SPACE and (decoded := _decode_short(space)):
+        marks, omit = decoded
+        return body, marks, omit
     body, tree, omit = split_marks(data)
     return body, _parse_marks(tree), omit
+
+
+_encode_short: Final = lru_cache(maxsize=_CACHED)(to_white_space)
+
+
+@lru_cache(maxsize=_CACHED)
+def _decode_short(space: bytes) -> tuple[Marks | None, bool] | None:
+    """Return the marks and the flag ``omit``, or None unless the white space holds short marks."""
+    text = from_white_space(space, _SHORT_TEXT)
+    if text is None or len(text) == _SHORT_TEXT:  # a text of that length may have been cut off
+        return None
+    omit, tree = json.loads(text)
+    return _parse_marks(tree), bool(omit)
 
 
 def _to_json(mark: UnsetWithParts | ByPosition | Column) -> object:

@@ -17,7 +17,7 @@ _VALIDATORS: Final = {"function-before", "function-after", "function-wrap"}
 _MAY_BE_RECORDS: Final = ("model", "dataclass", "definition-ref", "any", "function-plain")
 """The schema types that can stand for a record, which is a model or a dataclass."""
 
-_MODEL_CONTENT: Final = attrgetter("__class__", "__dict__", "__pydantic_extra__")
+MODEL_CONTENT: Final = attrgetter("__class__", "__dict__", "__pydantic_extra__")
 """Returns a model's class, fields and extra fields, as a tuple that is fast to compare."""
 
 
@@ -98,14 +98,14 @@ def schema_nodes(schema: object) -> list[tuple[dict[str, Any], bool]]:
             children_have_validator = has_validator
             if isinstance(name, str):  # in a dict of fields, "type" may be a field's name
                 found.append((part, has_validator))
-                children_have_validator = has_validator or _is_validator(part)
+                children_have_validator = has_validator or is_validator(part)
             # A default's own value is the program's data, and not a schema.
             children = [part.get("schema")] if name == "default" else part.values()
             pending += [(child, children_have_validator) for child in children]
     return found
 
 
-def _is_validator(node: dict[str, Any]) -> bool:
+def is_validator(node: dict[str, Any]) -> bool:
     """Return whether a node is a validator, or a class with a hook that works as one."""
     has_hook = bool(node.get("custom_init") or node.get("post_init"))
     return has_hook or node["type"] in _VALIDATORS
@@ -151,6 +151,8 @@ def needs_conversion(value: Any, records: tuple[type, ...]) -> bool:
         if {*records, str, int, float}.issuperset(map(type, items)):  # saves a call for each item
             return False
         return any(needs_conversion(item, records) for item in items)
+    if kind in records:  # most results, and faster than asking a model's metaclass
+        return False
     is_object = hasattr(value, "__dict__") or issubclass(kind, Iterator)
     return is_object and not issubclass(kind, records)
 
@@ -179,8 +181,8 @@ def is_unchanged(sent: Any, read: Any) -> bool:
             return is_unchanged(list(sent.values()), list(read.values()))
 
         if are_rows(sent) and len(sent) == len(read):  # map() would stop at the shorter list
-            sent_rows = map(_MODEL_CONTENT, sent)
-            read_rows = map(_MODEL_CONTENT, read)
+            sent_rows = map(MODEL_CONTENT, sent)
+            read_rows = map(MODEL_CONTENT, read)
             if all(map(eq, sent_rows, read_rows)):
                 return True
             # A mismatch is not final, because this test can be stricter than ==. It tells Page from

@@ -19,6 +19,7 @@ from trio_gossip._api.typed.marks import (
     Flag,
     Marks,
     UnsetWithParts,
+    encode_marks,
 )
 from trio_gossip._api.typed.shapes import (
     are_rows,
@@ -61,6 +62,14 @@ def find_marks(value: Any, *, omit: bool) -> Marks | None:
         omit: Whether to mark defaults as omitted, so that the receiver does not validate them.
     """
     return _Search(omit=omit).mark(value)
+
+
+def encode_unset(value: Any) -> bytes:
+    """Return the white space that follows a value's JSON to mark its unset fields."""
+    kind = value.__class__
+    if is_flat(kind):
+        return _encode_flat(kind, frozenset(value.__pydantic_fields_set__))
+    return encode_marks(find_marks(value, omit=False), omit=False)
 
 
 class _Search:
@@ -154,6 +163,12 @@ class _Search:
 def _mark_flat(kind: Any, given: frozenset[str]) -> ByName | None:
     """Return the marks of a model without further records. Models with the same ones share them."""
     return ByName({name: _UNSET for name in sent_fields_of(kind) if name not in given}) or None
+
+
+@lru_cache(maxsize=1024)
+def _encode_flat(kind: Any, given: frozenset[str]) -> bytes:
+    """Encode the marks of a model without further records. Few sets of given fields occur."""
+    return encode_marks(_mark_flat(kind, given), omit=False)
 
 
 def _is_default(value: object, field: Any) -> bool:

@@ -1,0 +1,223 @@
+"""The calls to pydantic for a type, or to msgspec for a type that pydantic does not know."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, Final
+
+import attrs
+
+from trio_gossip._api.typed.deferred import complete
+from trio_gossip._api.typed.hints import is_model
+from trio_gossip._api.typed.plain import PlainWriter, is_plain
+from trio_gossip._api.typed.second_reading import Reshaping, find_reshaping
+from trio_gossip._api.typed.shapes import schema_types
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+_DEFERRED: Final = frozenset(["generator", "table"])
+"""The types of a schema whose values pydantic leaves unvalidated; see ``deferred.py``."""
+
+
+def without_parameters(kind: Any) -> Any:
+    """Return ``Page`` for the pydantic model ``Page[int]``, and any other class as it is."""
+    return getattr(kind, "__pydantic_generic_metadata__", {}).get("origin") or kind
+
+
+def with_pydantic(kind: Any) -> Pydantic | None:
+    """Return the functions for a type, or None if pydantic does not know it."""
+    import pydantic
+
+    try:
+        adapter: pydantic.TypeAdapter[Any] = pydantic.TypeAdapter(kind)
+    except pydantic.PydanticSchemaGenerationError:
+        return None
+    except pydantic.PydanticUserError as error:
+        raise TypeError(error.message) from None
+    return Pydantic(adapter)
+
+
+class Pydantic:
+    """The calls to pydantic for one type."""
+
+    def __init__(self, adapter: Any) -> None:
+        self._adapter = adapter
+
+    @cached_property
+    def types(self) -> set[str]:
+        """The types in the schema, which may be incomplete until its first use."""
+        return set(schema_types(self.schemas))
+
+    @property
+    def schemas(self) -> list[Any]:
+        """The type's schema, as the only item."""
+        return [dict(self._adapter.core_schema)]
+
+    @cached_property
+    def is_deferred(self) -> bool:
+        """Whether pydantic leaves parts of a value unvalidated."""
+        return not self.types.isdisjoint(_DEFERRED)
+
+    @cached_property
+    def plain_writer(self) -> PlainWriter | None:
+        """The short way to write a value, if the type is plain."""
+        if not is_plain(self.schemas[0]):
+            return None
+        return PlainWriter(self._adapter, may_have_unset=self.may_have_unset)
+
+    @cached_property
+    def may_have_unset(self) -> bool:
+        """Whether a value may have unset fields."""
+        return {"model", "default"} <= self.types
+
+    @cached_property
+    def reshaping(self) -> Reshaping:
+        """What validation may do to the parts of a value."""
+        return find_reshaping(self.schemas)
+
+    def convert(self, value: object) -> object:
+        """Validate a result, as FastAPI does."""
+        # Outside a record, a type such as Base64Str would decode a value that is decoded already.
+        may_decode = self.types & {"function-after", "json"}
+        if may_decode and not self.types & {"model", "dataclass"}:
+            return value
+        return self._adapter.validator.validate_python(value, from_attributes=True, by_name=True)
+
+    def dump(self, value: object) -> bytes:
+        """Write names, not aliases: a serialization alias would not be read back."""
+        write: Callable[..., bytes] = self._adapter.serializer.to_json
+        if not self.is_deferred:
+            try:
+                return write(value, by_alias=False, round_trip=True, warnings="error")
+            except ValueError:
+                # Only a default may be of another type than its field. For any other value that
+                # does not fit, this raises again.
+                write(value, round_trip=True, warnings="error", exclude_defaults=True)
+                if "default" not in self.types:
+                    raise
+        return write(value, by_alias=False, round_trip=True, warnings=False)
+
+    def load(self, data: bytes) -> Any:
+        """Validate JSON."""
+        validator = self._adapter.validator
+        if "generator" in self.types:  # validate_json takes text for an Iterable
+            with suppress(ValueError):  # a strict type accepts only JSON
+                value = validator.validate_python(json.loads(data), by_alias=True, by_name=True)
+                return complete(value, validate=True)
+        value = validator.validate_json(data, by_alias=True, by_name=True)
+        return complete(value, validate=True) if self.is_deferred else value
+
+
+class Msgspec:
+    """The calls to msgspec for a type that pydantic does not know. The type may contain models.
+
+    Args:
+        kind: The type.
+        make_codec: Returns the ``Codec`` of a model in the type, given the model and its name.
+
+    Attributes:
+        dump: Encodes a value.
+        load: Decodes and validates JSON.
+    """
+
+    is_deferred: Final = False
+    plain_writer: Final = None
+
+    def __init__(self, kind: Any, make_codec: Callable[[Any, str], Any]) -> None:
+        import msgspec
+        import msgspec.inspect
+
+        self._description = msgspec.inspect.type_info(kind)
+        models = {
+            model: make_codec(model, model.__name__) for model in _find_models(self._description)
+        }
+        self._models = models
+
+        def dump_model(value: object) -> object:
+            codec = next((models[base] for base in type(value).__mro__ if base in models), None)
+            if codec is None:
+                raise TypeError(f"{type(value).__name__} is not part of the type")
+            without_marks = codec.dump(value).rstrip()  # they follow the payload as a whole
+            return msgspec.Raw(without_marks)
+
+        def load_model(model: type, value: object) -> object:
+            return models[model].load(msgspec.json.encode(value))
+
+        self.dump = msgspec.json.Encoder(enc_hook=dump_model).encode
+        self.load = msgspec.json.Decoder(kind, dec_hook=load_model).decode
+
+    @property
+    def schemas(self) -> list[Any]:
+        """The pydantic schemas of the models in the type."""
+        return [schema for codec in self._models.values() for schema in codec.library.schemas]
+
+    @cached_property
+    def may_have_unset(self) -> bool:
+        """Whether a value may have unset fields."""
+        return any(codec.library.may_have_unset for codec in self._models.values())
+
+    @cached_property
+    def reshaping(self) -> Reshaping:
+        """What validation may do to the parts of a value."""
+        import msgspec.inspect
+
+        reshaping = find_reshaping(self.schemas)
+        sets = (msgspec.inspect.SetType, msgspec.inspect.FrozenSetType)
+        for part in _msgspec_parts(self._description):
+            if isinstance(part, sets) and _find_models(part.item_type):
+                reshaping.has_sets = True
+        return reshaping
+
+
+def _msgspec_parts(description: Any) -> list[Any]:
+    """Return all the nodes in msgspec's description of a type."""
+    import msgspec
+
+    found: dict[int, Any] = {}
+    # The description is a graph of structs and tuples, with cycles if the type is recursive.
+    pending: list[Any] = [description]
+    while pending:
+        part = pending.pop()
+        if type(part) is tuple:
+            pending += part
+        elif isinstance(part, msgspec.Struct) and id(part) not in found:
+            found[id(part)] = part
+            pending += msgspec.structs.astuple(part)
+    return list(found.values())
+
+
+def _find_models(description: Any) -> list[type]:
+    """Return the pydantic models in a type, which msgspec cannot convert itself.
+
+    Args:
+        description: msgspec's description of the type.
+
+    Raises:
+        TypeError: The type contains a class that cannot be sent. msgspec itself would reject that
+            class only when a value arrives.
+    """
+    import msgspec.inspect
+
+    models: list[type] = []
+    for part in _msgspec_parts(description):
+        if isinstance(part, msgspec.inspect.CustomType):
+            if not is_model(part.cls):
+                raise TypeError(f"{part.cls.__name__} is no model, dataclass or attrs class")
+            # A value of a generic model may have been made without the parameters.
+            models += {part.cls, without_parameters(part.cls)}
+        elif isinstance(part, msgspec.inspect.DataclassType):
+            _check_public(part.cls)
+    return models
+
+
+def _check_public(kind: type) -> None:
+    """Raise TypeError if an attrs class needs a private field, which msgspec does not write."""
+    if not attrs.has(kind):
+        return
+    for field in attrs.fields(kind):
+        is_made_by_instance = not field.init and field.default is not attrs.NOTHING
+        if field.name.startswith("_") and not is_made_by_instance:
+            raise TypeError(f"{kind.__name__}.{field.name} is private, and would not be sent")
