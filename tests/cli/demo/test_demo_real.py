@@ -58,10 +58,10 @@ async def test_a_deliberate_kill_is_not_reported_as_an_agent_exit():
 
 STARTS_ONE_AND_DIES = """
 import os, signal, trio
-from trio_gossip.cli.demo.demo import Children, InOrder
+from trio_gossip.cli.demo.demo import Children, EventReorderBuffer
 
 async def main():
-    lines = InOrder()
+    lines = EventReorderBuffer()
     async with trio.open_nursery() as nursery:
         await Children(nursery, "lan", lines.add).start("lonely")
         print((await lines.receive()).event["pid"], flush=True)
