@@ -1,4 +1,4 @@
-"""Three real processes with keys, stores and traffic go from 0.6 to this version and back."""
+"""Three real processes with keys, stores and traffic go from 0.6 or 0.7 to this version and back."""
 
 import json
 import os
@@ -77,8 +77,9 @@ class Hosts(ExitStack):
             assert self._changed.wait_for(condition, PATIENCE), list(self._running)
 
 
-def test_an_upgrade_and_a_rollback_under_traffic_lose_nothing(tmp_path):
-    old = unpack("6fd2cc7", tmp_path / "old")
+def upgrade_and_roll_back(commit, tmp_path):
+    """Play both deploys, check all but the expiring keys, and return the hosts."""
+    old = unpack(commit, tmp_path / "old")
     keygen = [sys.executable, "-m", "trio_gossip", "keygen", "--out", tmp_path / "cluster.keys"]
     subprocess.run(keygen, check=True, timeout=PATIENCE)
     with Hosts(tmp_path) as hosts:
@@ -96,12 +97,24 @@ def test_an_upgrade_and_a_rollback_under_traffic_lose_nothing(tmp_path):
             hosts.stop(name)
             assert set(hosts.reports[name]["keys"][0]) == set(kept)
 
-    upgraded = ["a1", "b1", "c1"]
-    assert [name for name, it in hosts.reports.items() if it["tokens"]] == [*upgraded, "c4"]
-    assert set(hosts.reports["c4"]["tokens"][0]) == set(hosts.written(upgraded))
     assert len(hosts.all("migrated")) == 1
     periods = hosts.all("period")  # a busy machine can miss one, but must not repeat any
     assert len(set(periods)) == len(periods)
     for report in hosts.reports.values():
         for numbers in filter(None, (report[f"from {sender}"] for sender in hosts.reports)):
             assert numbers == list(range(numbers[0], numbers[-1] + 1))
+    return hosts
+
+
+def test_an_upgrade_and_a_rollback_under_traffic_lose_nothing(tmp_path):
+    hosts = upgrade_and_roll_back("6fd2cc7", tmp_path)
+    upgraded = ["a1", "b1", "c1"]
+    assert [name for name, it in hosts.reports.items() if it["tokens"]] == [*upgraded, "c4"]
+    assert set(hosts.reports["c4"]["tokens"][0]) == set(hosts.written(upgraded))
+
+
+def test_an_upgrade_from_0_7_and_a_rollback_keep_the_expiring_keys_too(tmp_path):
+    hosts = upgrade_and_roll_back("731bfc7", tmp_path)
+    *deployed, old_alone, new_alone = hosts.reports
+    assert set(hosts.reports[old_alone]["tokens"][0]) == set(hosts.written(deployed))
+    assert set(hosts.reports[new_alone]["tokens"][0]) == set(hosts.written([*deployed, old_alone]))

@@ -16,7 +16,9 @@ pytestmark = [pytest.mark.sockets, pytest.mark.long]
 LONG = "x" * 5000
 
 
-@pytest.fixture(scope="module", params=["c75463d", "ceea515", "c5995c5", "b6d79b4", "6fd2cc7"])
+@pytest.fixture(
+    scope="module", params=["c75463d", "ceea515", "c5995c5", "b6d79b4", "6fd2cc7", "731bfc7"]
+)
 def code(request, tmp_path_factory):
     return unpack(request.param, tmp_path_factory.mktemp("old"))
 
@@ -76,6 +78,7 @@ def test_a_member_is_ready_beside_a_build_without_state_and_leaves_its_keys_ther
         ("b6d79b4", "0.4"),
         ("7aa067c", "0.5"),
         ("6fd2cc7", "0.6"),
+        ("731bfc7", "0.7"),
     ],
 )
 def test_members_shows_the_version_of_an_older_member(commit, version, tmp_path_factory):
