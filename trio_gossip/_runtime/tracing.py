@@ -104,12 +104,6 @@ async def trace_call(name: str, call: Awaitable[Result]) -> Result:
         return await call
 
 
-async def continue_span(span: Span | None, call: Callable[[], Awaitable[Result]]) -> Result:
-    """Make a call in a new task, in the client span that another thread may have started."""
-    CLIENT_SPAN.set(span)
-    return await call()
-
-
 async def call_in_trace(
     attach: Callable[[], object], function: Callable[[], Awaitable[Result]]
 ) -> Result:

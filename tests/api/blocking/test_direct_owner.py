@@ -1,0 +1,145 @@
+"""From threads, ``ask_owner`` makes its first attempt without a task, and routes as on trio."""
+
+import asyncio
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+
+import pytest
+
+from tests.runtime.rpc.test_owner_catching_up import TYPED, counter, key_of
+from trio_gossip import (
+    AnswerError,
+    CallTimeoutError,
+    QuestionRefusedError,
+    open_member,
+    start_member,
+)
+from trio_gossip._api.blocking.bridge import ThreadBridge
+from trio_gossip._runtime.readiness import Hold
+
+pytestmark = pytest.mark.sockets
+
+HERE = "127.0.0.1:0"
+PATIENCE = 30
+
+
+@pytest.fixture
+def members():
+    with start_member("a", HERE) as a, start_member("b", HERE, join=[a.local.address]) as b:
+        a.within(PATIENCE).wait_member("b")
+        for member in (a, b):
+            member.within(PATIENCE).wait_ready()
+            name = member.local.name
+            member.answers("who")(lambda _, name=name: name.encode())
+            member.answers_json("json")(lambda _, name=name: name)
+            member.answers(TYPED)(lambda _, name=name: name)
+        yield a, b
+
+
+@pytest.fixture
+def key(members):
+    return key_of(members[0], "a", "b")
+
+
+def hold(member, cause="a test says so"):
+    member._thread.call(member._inside._driver.readiness.set, Hold.EXPIRING, cause)
+
+
+release = partial(hold, cause=None)
+
+
+def servers(member, key):
+    """Return who responds to each kind of call."""
+    return {
+        member.ask_owner(key, "who", timeout=PATIENCE).decode(),
+        member.ask_owner_json(key, "json", 0),
+        member.ask_owner(key, TYPED, 0),
+    }
+
+
+def test_an_answered_call_needs_no_task(members, key, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.delattr(ThreadBridge, "spawn")
+        assert [servers(member, key) for member in members] == [{"a"}, {"a"}]
+
+
+def test_an_answered_call_needs_no_task_on_asyncio(monkeypatch):
+    async def who(_):
+        return "a"
+
+    async def main():
+        async with asyncio.timeout(PATIENCE), open_member("a", HERE) as a:
+            await a.wait_ready()
+            a.answers(TYPED)(who)
+            with monkeypatch.context() as patch:
+                patch.delattr(ThreadBridge, "spawn")
+                assert await a.ask_owner("key", TYPED, 0) == "a"
+
+    asyncio.run(main())
+
+
+def test_an_owner_that_is_catching_up_is_asked_once_and_passed_over(members, key):
+    a, b = members
+    hold(a)
+    assert servers(a, key) == servers(b, key) == {"b"}
+    assert counter(a, "asked_not_ready") == 6
+    assert b.ask("a", "who") == b"a"
+    release(a)
+    assert servers(b, key) == {"a"}
+
+
+def test_a_call_waits_while_all_owners_are_catching_up(members, key):
+    a, b = members
+    hold(a)
+    hold(b)
+    with pytest.raises(CallTimeoutError):
+        b.ask_owner(key, "who", timeout=0.05)
+    refused = counter(b, "asked_not_ready")
+    with ThreadPoolExecutor() as pool:
+        call = pool.submit(b.ask_owner, key, "who", timeout=PATIENCE)
+        while counter(b, "asked_not_ready") < refused + 2 and not call.done():
+            b.ping("a")
+        release(a)
+        assert call.result() == b"a"
+
+
+def test_an_owner_without_the_handler_is_passed_over_but_not_one_whose_handler_raises(members, key):
+    a, b = members
+    b.answers("only b")(lambda _: b"b")
+    assert a.ask_owner(key, "only b") == b"b"
+    a.answers("divide")(lambda _: 1 / 0)
+    b.answers("divide")(lambda _: b"b")
+    with pytest.raises(AnswerError, match="ZeroDivisionError"):
+        b.ask_owner(key, "divide")
+    assert counter(a, "asked_raised") == 1
+
+
+def test_a_slow_or_busy_owner_keeps_its_key(members, key):
+    a, b = members
+    started, finish = threading.Event(), threading.Event()
+
+    @a.answers("slow", limit=1)
+    def slow(_):
+        started.set()
+        finish.wait(PATIENCE)
+
+    b.answers("slow")(lambda _: b"b")
+    try:
+        with pytest.raises(CallTimeoutError):
+            b.ask_owner(key, "slow", again=True, timeout=0.5)
+        assert started.wait(PATIENCE)
+        with pytest.raises(QuestionRefusedError, match="a: busy"):
+            b.ask_owner(key, "slow")
+    finally:
+        finish.set()
+
+
+def test_a_mistake_raises_as_on_trio(members):
+    a, _ = members
+    with pytest.raises(TypeError, match="key must be text"):
+        a.ask_owner(7, "who")
+    with pytest.raises(TypeError, match="must be bytes"):
+        a.ask_owner("key", "who", "text")
+    with pytest.raises(QuestionRefusedError, match="the key has no owner"):
+        a.ask_owner("key", "who", tag="nobody")
