@@ -104,6 +104,18 @@ def test_a_call_waits_while_all_owners_are_catching_up(members, key):
         assert call.result() == b"a"
 
 
+def test_a_timeout_between_attempts_counts_once_for_the_name(members, key, monkeypatch):
+    a, b = members
+    outcomes = []
+    tally = b._inside._driver.rpc_client.tally
+    monkeypatch.setattr(type(tally), "record", lambda own, *call: outcomes.append((own, *call[:2])))
+    hold(a)
+    hold(b)
+    with pytest.raises(CallTimeoutError):
+        b.ask_owner(key, "who", timeout=0.1)
+    assert outcomes.count((tally, "who", "timed_out")) == 1
+
+
 def test_an_owner_without_the_handler_is_passed_over_but_not_one_whose_handler_raises(members, key):
     a, b = members
     b.answers("only b")(lambda _: b"b")
