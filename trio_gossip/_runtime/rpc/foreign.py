@@ -1,4 +1,4 @@
-"""RPC handlers that run in another event loop, so that no trio task has to wait for them."""
+"""RPC handlers in another event loop or a worker thread, for which no trio task has to wait."""
 
 from __future__ import annotations
 
@@ -13,8 +13,17 @@ if TYPE_CHECKING:
     from contextvars import Context
 
 
+def as_exception(error: BaseException) -> Exception:
+    """Return a function's error, wrapped if it would stop the member, as SystemExit would."""
+    if isinstance(error, Exception):
+        return error
+    wrapper = RuntimeError(f"the function raised {error!r}")
+    wrapper.__cause__ = error
+    return wrapper
+
+
 class ForeignCall(ABC):
-    """One call of a function in another event loop. Its methods are for the member's thread."""
+    """One call of a function outside trio. Its methods are for the member's thread."""
 
     @property
     @abstractmethod
@@ -27,7 +36,7 @@ class ForeignCall(ABC):
 
     @abstractmethod
     def cancel(self) -> None:
-        """Ask the other loop to cancel the call. Its end is still reported."""
+        """Cancel the call in its loop, or abandon its thread. Its end is still reported."""
 
     @abstractmethod
     async def wait_ended(self) -> None:
@@ -35,12 +44,12 @@ class ForeignCall(ABC):
 
 
 class ForeignFunction(ABC):
-    """A function that runs in another event loop. A trio task may also await it."""
+    """A function that runs in another event loop or a worker thread. A trio task may await it."""
 
     @property
     @abstractmethod
     def is_available(self) -> bool:
-        """Return whether the function's event loop can still run it."""
+        """Return whether the function can still run, which it cannot in a closed event loop."""
 
     @abstractmethod
     def start(self, context: Context, on_end: Callable[[], None], *args: Any) -> ForeignCall:

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from trio_gossip.services._rpc.responder import Handler, ServedCall, Slots
 
 RUNNING: Final[ContextVar[tuple[Slots, Handler]]] = ContextVar("running handler")
-"""The handler that runs in this task, and the slots of its member."""
+"""The handler that runs in this context, and the slots of its member."""
 
 _CALL: Final[ContextVar[ServedCall | None]] = ContextVar("active call", default=None)
 
@@ -68,12 +68,11 @@ def current_caller() -> str:
         raise LocalProtocolError("current_caller() works only inside a handler") from None
 
 
-def keep_slot() -> Callable[[], None]:
-    """Keep the slot of the current call occupied after the call; return a function that frees it.
+def keep_slot(slots: Slots, handler: Handler) -> Callable[[], None]:
+    """Keep a slot of a handler occupied after its call, and return a function that frees it.
 
     This is for a handler that cannot be cancelled. Its member stays busy for as long as it runs.
     """
-    slots, handler = RUNNING.get()
     handler.free -= 1
 
     def release() -> None:
