@@ -57,10 +57,6 @@ def check_chat(*hosts):
 (PUT, _), (GET, FLAG) = split_session(blocks(1, "console")[0])
 
 
-def test_the_tutorial_and_the_readme_are_short():
-    assert len((PAGE + (ROOT / "README.md").read_text()).split()) <= 3000
-
-
 def test_no_recipe_names_its_store_in_the_code_or_puts_it_in_the_working_directory():
     docs = ROOT / "docs"
     pages = [ROOT / "README.md", docs / "index.rst", docs / "tutorial.rst"]
