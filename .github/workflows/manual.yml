@@ -13,7 +13,7 @@ jobs:
       - uses: actions/setup-python@v7
         with: {python-version: "3.13"}
       - run: make docs
-      - uses: actions/upload-pages-artifact@v4
+      - uses: actions/upload-pages-artifact@v5
         with: {path: docs/_build/html}
   publish:
     if: github.event_name == 'workflow_dispatch'
@@ -24,4 +24,4 @@ jobs:
     environment: {name: github-pages, url: "${{ steps.pages.outputs.page_url }}"}
     steps:
       - id: pages
-        uses: actions/deploy-pages@v4
+        uses: actions/deploy-pages@v5
