@@ -1,9 +1,9 @@
 """All that reaches into the process which hosts a member.
 
 Code belongs here if it handles signals, exits or forks, changes the interpreter's settings, reads
-frames, or uses a private name of Python or of another library. Each use needs a promise of the
-manual, and does without a private name that is missing. The promises are in
-``docs/shutdown_rules.rst``, unless another page is named.
+frames, or uses a private name of Python or of another library. Add such a use only to keep a
+promise of the manual, and make sure that the member still runs if the private name disappears. The
+promises are in ``docs/shutdown_rules.rst``, unless another page is named.
 
 ``signals``
     * A SIGTERM handler, and the module of the SIGINT handler: SIGTERM drains, then acts as Ctrl-C.
