@@ -8,11 +8,12 @@ import trio
 
 from tests.bootstrap.test_agent_options import tls
 from tests.web.test_page import TOKEN, ask, browser, shows  # noqa: F401 - browser is a fixture
-from trio_gossip import GossipError, open_member
+from trio_gossip import GossipError, QuestionRefusedError, open_member
 from trio_gossip.web import serve_page
 from trio_gossip.web._app import Site
 from trio_gossip.web._auth import AccessGuard
 from trio_gossip.web._reports import TOPICS_LISTED
+from trio_gossip.web._workers import Identity, Workers
 from trio_gossip_transports import Keyring
 
 HERE = "127.0.0.1:0"
@@ -192,3 +193,43 @@ async def test_cards_appear_with_their_content_and_report_their_problems(
         await page.shows("report is failing; last error: ValueError", "#summary")
         assert await page.each("#trouble a", "hash") == ["#jobs", "#data", "#data"]
         assert "secret" not in await page.value("document.body.innerHTML")
+
+
+@pytest.mark.long
+@pytest.mark.sockets
+async def test_the_page_names_a_worker_for_as_long_as_it_gives_no_figures(
+    gossip_network,
+    browser,  # noqa: F811
+    monkeypatch,
+):
+    replies = {Identity("", MARKUP): b""}
+
+    async def collect(self, report):
+        return replies
+
+    monkeypatch.setattr(Workers, "collect", collect)
+    async with gossip_network.clusters("a") as (a,), open_page(browser, a) as page:
+        await page.shows(f"{MARKUP} gave no figures", "#summary")
+        assert await page.each("#trouble a", "hash") == ["#calls"]
+        assert await page.each("#call-missing", "innerText") == [f"No figures from {MARKUP}."]
+        assert await page.each("#calls [hidden], #calls[hidden]", "id") == ["call-table"]
+
+        replies[Identity("", MARKUP)] = b"[]"
+        await page.shows("No problems", "#summary")
+        assert await page.each("#calls, #call-missing", "hidden") == [True, True]
+
+
+@pytest.mark.long
+@pytest.mark.sockets
+async def test_a_name_with_nothing_but_refusals_stands_out(gossip_network, browser):  # noqa: F811
+    async def answer(question):
+        return b""
+
+    async with gossip_network.clusters("a") as (a,):
+        a.answers("mixed")(answer)
+        await a.ask("a", "mixed", b"")
+        for name in ("mixed", "refused"):
+            with pytest.raises(QuestionRefusedError):
+                await a.ask_any("role=absent", name, b"")
+        async with open_page(browser, a) as page:
+            assert await page.each("#call-rows .suspect b", "innerText") == ["refused"]

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from tests.cli.processes import run
-from trio_gossip import AnswerError, start_member
+from trio_gossip import AnswerError, QuestionRefusedError, start_member
 from trio_gossip._control import handlers
 
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
@@ -35,6 +35,19 @@ def test_failing_calls_come_first(member):
     table = json.loads(run("calls", "--json").stdout)
     assert table["workers"] == ["a"]
     assert [row["error_share"] for row in table["calls"]] == [1, 1, 0, 0]
+
+
+def test_a_name_with_nothing_but_refusals_is_not_ok(member):
+    def state():
+        _, made, *_ = run("calls").stdout.splitlines()
+        return made.split()[:3]
+
+    with pytest.raises(QuestionRefusedError):
+        member.ask_any("role=absent", "greet", b"")
+    assert state() == ["greet", "made", "refused"]
+    member.answers_json("greet")(lambda name: name)
+    member.ask_json("a", "greet", "you")
+    assert state() == ["greet", "made", "ok"]
 
 
 def test_a_member_without_the_request_gets_advice(member, monkeypatch):

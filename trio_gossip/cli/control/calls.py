@@ -24,8 +24,8 @@ def calls(*, control: str, as_json: bool) -> None:
     """Show the calls that a member has made and served in the last minute, by name.
 
     A name is "failing" if over 5 % of its calls raised, timed out or were lost. Failing names come
-    first. Declared errors count as answers, and refusals are shown apart. --json adds the counts of
-    the last five minutes.
+    first. Declared errors count as answers, and refusals are shown apart: a name is "refused" if
+    it had nothing else. --json adds the counts of the last five minutes.
     """
     rows = tuple(iter_stream(control, "figures of calls", "calls"))
     show(control, as_json, ControlResponse(rows), _read, _lines)
@@ -55,7 +55,7 @@ def _cells(row: Tree) -> list[str]:
     return [
         row["name"] or "(other names)",
         row["side"],
-        "failing" if row["is_failing"] else "ok",
+        _state(row),
         f"{row['rate']:.2f}",
         f"{row['error_share']:.1%}",
         f"{row['refusal_rate']:.2f}",
@@ -64,6 +64,15 @@ def _cells(row: Tree) -> list[str]:
         str(row["open_streams"]),
         last_error,
     ]
+
+
+def _state(row: Tree) -> str:
+    if row["is_failing"]:
+        return "failing"
+    # A name whose calls never reach a handler has no errors, but it does not work either.
+    if row["refusal_rate"] and not row["rate"]:
+        return "refused"
+    return "ok"
 
 
 def _duration(seconds: float | None) -> str:

@@ -138,7 +138,11 @@ def encode_figures(figures: list[CallFigures]) -> bytes:
 
 
 def decode_figures(data: bytes) -> list[CallFigures] | None:
-    """Return the figures that another process has sent, or None if they are malformed."""
+    """Return the figures that another process has sent, or None if they are malformed.
+
+    Only their form is checked. The sender runs on this host and has the page's token, so its
+    numbers are believed. Numbers too large for a sum of floats make the request for the table fail.
+    """
     try:
         figures = [_decode_one(*fields) for fields in json.loads(data)]
         # This fails for an infinite number or a lone surrogate, which no response can hold.

@@ -42,7 +42,7 @@ function makeCallRow(call, bucketSeconds) {
   const plot = element("td", "", "plot");
   plot.append(makePlot(call.history, bucketSeconds));
   const figure = (heading, value, format, kind = "") => makeCell(heading, value === null ? "–" : format(value), `figure ${value ? kind : "none"}`);
-  const row = element("tr", "", call.is_failing ? "failed" : call.rate || call.open_streams ? "alive" : "absent");
+  const row = element("tr", "", callTone(call));
   row.append(
     name,
     plot,
@@ -54,6 +54,13 @@ function makeCallRow(call, bucketSeconds) {
     figure("Streams", call.open_streams, String),
   );
   return row;
+}
+
+/** Choose a row's colour. A name whose calls are all refused has no errors, but is not idle. */
+function callTone(call) {
+  if (call.is_failing) return "failed";
+  if (call.refusal_rate && !call.rate) return "suspect";
+  return call.rate || call.open_streams ? "alive" : "absent";
 }
 
 const perSecond = (rate) => `${rounded(rate).toLocaleString("en")}/s`;
