@@ -141,7 +141,8 @@ def counters() -> frozenset[str]:
         for node in ast.walk(tree):
             if isinstance(node, ast.Return) and node.value is not None:
                 # These reasons are returned, and the caller increments the counter.
-                found |= {text for text in _texts(node.value) if text.startswith("refused_")}
+                texts = _texts(node.value)
+                found |= {text for text in texts if text.startswith(("refused_", "asked_"))}
     return frozenset(found)
 
 
