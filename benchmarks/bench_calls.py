@@ -1,4 +1,4 @@
-"""Measure RPC latency and throughput, compared with grpc.aio and ZeroMQ.
+"""Measure RPC latency and throughput, compared with gRPC and ZeroMQ.
 
 Each contender has two processes on loopback that echo 100 bytes: first one
 call at a time (median latency), then 64 concurrent calls (calls per second).
@@ -9,11 +9,22 @@ encryption and with a keyring ("+keys"). grpc.aio uses a unary method without
 protobuf. ZeroMQ uses a DEALER and a ROUTER under asyncio. Without keys,
 trio-gossip also echoes a small pydantic model ("typed") and the same fields
 with ask_json. The row "timeout" is the typed call with a timeout, and the row
-"deadline" is grpc.aio with one.
+"deadline" is a call of bytes with one. "grpc.sync" is synchronous gRPC with a
+pool of threads on each side.
 
 All processes stay alive, and the contenders alternate in short rounds, so a
 change of load affects all of them alike. Each ratio is the median of the
-ratios within a round. The default run takes about a minute.
+ratios within a round. The default run takes about a minute and a half.
+
+With --applications, the script instead takes five ratios of what applications
+mostly do, in 15 rounds and about a minute. All these calls have a timeout:
+
+  - blocking ask to a plain handler, against grpc.sync: latency
+  - the same from 16 threads: calls per second
+  - the typed call on asyncio, against grpc.aio: latency
+  - writing and reading a small model that leaves its defaults unset, against
+    pydantic by hand: CPU time. Both use an expiring map of a lone member.
+  - ask_owner against ask, from threads: CPU time
 
 Install the other contenders with "pip install --group bench". The script names
 those that are missing and runs without them.
@@ -26,6 +37,7 @@ import asyncio
 import importlib.util
 import itertools
 import json
+import logging
 import os
 import statistics
 import subprocess
@@ -35,18 +47,20 @@ from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
+from typing import NamedTuple
 
 import harness  # noqa: F401  # makes the project importable
 import pydantic
 import trio
 
-from trio_gossip import Call
+from trio_gossip import Call, SharedValue
 from trio_gossip_transports import Keyring, open_member, start_member
 
 PAYLOAD = b"x" * 100
 CONCURRENCY = 64
+TIMEOUT_SECONDS = 30
 OURS = [loop + keys for loop in ("trio", "asyncio", "threads") for keys in ("", "+keys")]
-PEERS = {"grpc.aio": "grpc", "zeromq": "zmq"}
+PEERS = {"grpc.aio": "grpc", "grpc.sync": "grpc", "zeromq": "zmq"}
 
 
 class Move(pydantic.BaseModel):
@@ -54,6 +68,13 @@ class Move(pydantic.BaseModel):
     player: int
     word: str
     squares: list[int]
+
+
+class Item(pydantic.BaseModel):
+    id: int
+    title: str
+    tags: list[str] = []
+    price: float | None = None
 
 
 FIELDS = {"room": "lobby", "player": 17, "word": "gossip", "squares": [3, 4, 5, 6, 7, 8]}
@@ -145,7 +166,11 @@ def calls_of(cluster):
         "ask_any": partial(cluster.ask_any, "role=echo", "echo", PAYLOAD),
         "ask_json": partial(cluster.ask_json, "server", "json", FIELDS),
         "typed": partial(cluster.ask, "server", TYPED, MODEL),
-        "timeout": partial(cluster.ask, "server", TYPED, MODEL, timeout=30),
+        "timeout": partial(cluster.ask, "server", TYPED, MODEL, timeout=TIMEOUT_SECONDS),
+        "deadline": partial(cluster.ask, "server", "echo", PAYLOAD, timeout=TIMEOUT_SECONDS),
+        "ask_owner": partial(
+            cluster.ask_owner, "key", "echo", PAYLOAD, tag="role=echo", timeout=TIMEOUT_SECONDS
+        ),
     }
 
 
@@ -191,7 +216,7 @@ async def with_grpc(address):
         options = [("grpc.enable_http_proxy", 0)]
         async with grpc.aio.insecure_channel(address, options=options) as channel:
             ask = partial(channel.unary_unary("/bench/echo"), PAYLOAD)
-            await drive_asyncio({"ask": ask, "deadline": partial(ask, timeout=30)})
+            await drive_asyncio({"ask": ask, "deadline": partial(ask, timeout=TIMEOUT_SECONDS)})
         return
     server, methods = grpc.aio.server(), {"echo": grpc.unary_unary_rpc_method_handler(echo)}
     server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("bench", methods)])
@@ -200,6 +225,24 @@ async def with_grpc(address):
     report(f"127.0.0.1:{port}")
     await asyncio.to_thread(sys.stdin.read)
     await server.stop(None)
+
+
+def with_sync_grpc(address):
+    import grpc
+
+    if address:
+        with grpc.insecure_channel(address, options=[("grpc.enable_http_proxy", 0)]) as channel:
+            ask = partial(channel.unary_unary("/bench/echo"), PAYLOAD)
+            drive_threads({"ask": ask, "deadline": partial(ask, timeout=TIMEOUT_SECONDS)})
+        return
+    methods = {"echo": grpc.unary_unary_rpc_method_handler(lambda request, _: request)}
+    service = grpc.method_handlers_generic_handler("bench", methods)
+    server = grpc.server(ThreadPoolExecutor(CONCURRENCY), handlers=[service])
+    port = server.add_insecure_port("127.0.0.1:0")
+    server.start()
+    report(f"127.0.0.1:{port}")
+    sys.stdin.read()
+    server.stop(None)
 
 
 async def with_zeromq(address):
@@ -244,6 +287,8 @@ def run_side(kind, address=None):
         asyncio.run(ours_async(kind, address, asyncio.to_thread, drive_asyncio))
     elif kind.startswith("threads"):
         ours_threads(kind, address)
+    elif kind == "grpc.sync":
+        with_sync_grpc(address)
     else:
         asyncio.run(with_grpc(address) if kind == "grpc.aio" else with_zeromq(address))
 
@@ -300,6 +345,13 @@ def targets():
     yield "latency", ("asyncio", "timeout"), ("grpc.aio", "deadline"), 0.65
 
 
+def print_ratio(label, ratios, figure, bound):
+    ratio = statistics.median(ratios)
+    word, is_met = ("least", ratio >= bound) if figure == "rate" else ("most", ratio <= bound)
+    verdict = "ok" if is_met else "MISSED"
+    print(f"{label:43}{spread(ratios, 2):>22}  at {word} {bound:.2f}: {verdict}")
+
+
 def print_results(rows):
     print(
         f"{'':21}{'one call, us':>24}{'CPU us':>8}"
@@ -314,29 +366,37 @@ def print_results(rows):
     for figure, ours, other, bound in targets():
         if ours in rows and other in rows:
             ratios = [a / b for a, b in zip(rows[ours][figure], rows[other][figure], strict=True)]
-            ratio = statistics.median(ratios)
-            word, is_met = (
-                ("most", ratio <= bound) if figure != "rate" else ("least", ratio >= bound)
-            )
             label = f"{figure} of {' '.join(ours)} / {other[other[0] == ours[0]]}"
-            verdict = "ok" if is_met else "MISSED"
-            print(f"{label:43}{spread(ratios, 2):>22}  at {word} {bound:.2f}: {verdict}")
+            print_ratio(label, ratios, figure, bound)
+
+
+def start_pairs(kinds, stack, seconds):
+    """Start and warm up the contenders that are installed, and return them by kind."""
+    pairs = {}
+    for kind in kinds:
+        if kind in PEERS and importlib.util.find_spec(PEERS[kind]) is None:
+            print(f"{kind} is not installed, and is left out: pip install --group bench")
+            continue
+        pairs[kind] = Pair(kind, stack)
+        pairs[kind].measure("ask", CONCURRENCY, seconds / 2)
+    return pairs
+
+
+def methods_of(kind):
+    """Return the methods that have a row in the full comparison."""
+    if kind in PEERS:
+        return ["ask"] if kind == "zeromq" else ["ask", "deadline"]
+    if kind.endswith("+keys"):
+        return ["ask", "ask_any"]
+    return ["ask", "ask_any", *ECHOES, *(["deadline"] if kind == "threads" else [])]
 
 
 def compare(kinds, rounds, seconds):
-    print(f"Python {sys.version.split()[0]}, {os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}")
     rows = {}
     with ExitStack() as stack:
-        pairs = {}
-        for kind in kinds:
-            if kind in PEERS and importlib.util.find_spec(PEERS[kind]) is None:
-                print(f"{kind} is not installed, and is left out: pip install --group bench")
-                continue
-            pairs[kind] = Pair(kind, stack)
-            pairs[kind].measure("ask", CONCURRENCY, seconds / 2)  # warm-up
-            values = () if kind.endswith("+keys") else ECHOES
-            theirs = ("ask", "deadline") if kind == "grpc.aio" else ("ask",)
-            for method in theirs if kind in PEERS else ("ask", "ask_any", *values):
+        pairs = start_pairs(kinds, stack, seconds)
+        for kind in pairs:
+            for method in methods_of(kind):
                 rows[kind, method] = defaultdict(list)
         for number in range(rounds):
             for kind, method in reversed(rows) if number % 2 else rows:
@@ -346,7 +406,100 @@ def compare(kinds, rounds, seconds):
                 for name, value in figures.items():
                     rows[kind, method][name].append(value)
     print_results(rows)
-    print(f"load {os.getloadavg()[0]:.1f}")
+
+
+# -- what applications mostly do --------------------------------------------------------
+
+UNITS = {"latency": "us", "rate": "calls/s", "cpu": "us"}
+"""The unit of each figure, in the order in which ``Pair.measure`` returns them."""
+
+
+class Comparison(NamedTuple):
+    """One figure of two calls, each given as its kind and method, and the bound of the ratio."""
+
+    label: str
+    figure: str
+    ours: tuple[str, str]
+    other: tuple[str, str]
+    bound: float
+    callers: int = 1
+
+
+BLOCKING, SYNC_GRPC = ("threads", "deadline"), ("grpc.sync", "deadline")
+APPLICATIONS = [
+    Comparison("latency of blocking ask / grpc.sync", "latency", BLOCKING, SYNC_GRPC, 0.85),
+    Comparison("rate of 16 threads / grpc.sync", "rate", BLOCKING, SYNC_GRPC, 1.5, callers=16),
+    Comparison(
+        "latency of typed on asyncio / grpc.aio",
+        "latency",
+        ("asyncio", "timeout"),
+        ("grpc.aio", "deadline"),
+        0.7,
+    ),
+    Comparison("cpu of blocking ask_owner / ask", "cpu", ("threads", "ask_owner"), BLOCKING, 1.1),
+]
+MODEL_BOUND = 1.5
+
+
+def alternate(ours, other, rounds):
+    """Return the figures of two functions, which take turns after a round of warm-up."""
+    figures = {ours: [], other: []}
+    for number in range(rounds + 1):
+        for measure in reversed(figures) if number % 2 else figures:
+            figures[measure].append(measure())
+    return figures[ours][1:], figures[other][1:]
+
+
+def print_comparison(label, figure, bound, ours, other):
+    print_ratio(label, [a / b for a, b in zip(ours, other, strict=True)], figure, bound)
+    print(f"    {spread(ours)} against {spread(other)} {UNITS[figure]}", flush=True)
+
+
+async def measure_models(rounds, seconds):
+    """Return the CPU time (us) to write and read a model as a declared value, and by hand."""
+    item = Item(id=1, title="x" * 60)
+    key, adapter = SharedValue("declared", Item), pydantic.TypeAdapter(Item)
+
+    def declared():
+        values.set(key, item)
+        return values.get(key)
+
+    def by_hand():
+        values.set("by hand", adapter.dump_json(item))
+        return adapter.validate_json(values.get("by hand"))
+
+    def cost(round_trip):
+        if round_trip() != item:
+            raise AssertionError("the value that is read differs from the one written")
+        # A fixed count, since reading the CPU clock in the loop would be part of the result.
+        count = max(round(2000 * seconds), 1)
+        began = time.thread_time()
+        for _ in range(count):
+            round_trip()
+        return 1e6 * (time.thread_time() - began) / count
+
+    # Nobody needs these keys, so the warning that they end with the member is only noise.
+    logging.disable(logging.WARNING)
+    async with open_member("lone", "127.0.0.1:0") as cluster:
+        values = cluster.expiring("values", ttl=60)
+        return alternate(partial(cost, declared), partial(cost, by_hand), rounds)
+
+
+def compare_applications(kinds, rounds, seconds):
+    def measure(comparison, kind, method):
+        figures = pairs[kind].measure(method, comparison.callers, seconds)
+        return dict(zip(UNITS, figures, strict=True))[comparison.figure]
+
+    needed = {kind for each in APPLICATIONS for kind, _ in (each.ours, each.other)}
+    with ExitStack() as stack:
+        pairs = start_pairs([kind for kind in kinds if kind in needed], stack, seconds)
+        for each in APPLICATIONS:
+            if each.ours[0] in pairs and each.other[0] in pairs:
+                ours, other = (partial(measure, each, *call) for call in (each.ours, each.other))
+                figures = alternate(ours, other, rounds)
+                print_comparison(each.label, each.figure, each.bound, *figures)
+    figures = trio.run(measure_models, rounds, seconds)
+    print_comparison("cpu of a small model / pydantic by hand", "cpu", MODEL_BOUND, *figures)
 
 
 def main():
@@ -361,17 +514,22 @@ def main():
         metavar="KIND",
         help="contenders to run (default all): %(choices)s",
     )
-    parser.add_argument("--rounds", type=int, default=5, help="number of rounds (default 5)")
+    parser.add_argument("--applications", action="store_true", help="take only the five ratios")
+    parser.add_argument("--rounds", type=int, help="rounds (default 5; 15 with --applications)")
     parser.add_argument("--seconds", type=float, default=0.35, help="duration of each measurement")
     parser.add_argument("--quick", action="store_true", help="run one short round")
     parser.add_argument("--side", nargs="+", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if options.side:
         run_side(*options.side)
-    elif options.quick:
-        compare(options.kinds, 1, 0.1)
+        return
+    print(f"Python {sys.version.split()[0]}, {os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}")
+    run, rounds = (compare_applications, 15) if options.applications else (compare, 5)
+    if options.quick:
+        run(options.kinds, 1, 0.1)
     else:
-        compare(options.kinds, options.rounds, options.seconds)
+        run(options.kinds, options.rounds or rounds, options.seconds)
+    print(f"load {os.getloadavg()[0]:.1f}")
 
 
 if __name__ == "__main__":

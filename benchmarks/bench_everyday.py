@@ -12,6 +12,8 @@ Shapes:
 
 A worker is an asyncio process on loopback. Messages have 100 bytes unless the
 shape says otherwise. trio-gossip encrypts its traffic, and its peers do not.
+The rows that end in "on trio" are the same workers as trio programs, whose
+member needs no second thread. The targets of CPU time are for asyncio.
 
 "CPU" is the user and system time of all of a contender's processes, including
 the Redis server, per delivery or call. It includes what the workers spend on
@@ -24,12 +26,12 @@ Ratios are taken within a round, and printed as median (range). The exit status
 is 1 if a message was lost.
 
 With several --source options, each checkout is a contender, and the later ones
-are also compared with the first. The idle shape has no peer, so its target
-assumes that the first checkout is version 0.5 (commit 7aa067c):
+are also compared with the first, on the same loop. The idle shape has no peer,
+so its target assumes that the first checkout is version 0.5 (commit 7aa067c):
 
   bench_everyday.py --source 0.5=../old --source new=.
 
-The default run takes about seven minutes, and each contender needs 1.5 GB. The
+The default run takes about ten minutes, and each contender needs 1.5 GB. The
 script starts redis-server, and "pip install --group bench" installs the
 clients. It names whatever is missing and runs without it.
 """
@@ -67,6 +69,9 @@ TARGETS = {
     "idle, 32 workers": 0.5,
 }
 """The highest acceptable ratio of CPU time to that of the first contender."""
+
+ON_TRIO = " on trio"
+"""The end of the label of a contender whose workers are trio programs."""
 
 
 class Contender:
@@ -148,7 +153,11 @@ class Contender:
 @contextmanager
 def open_contenders(options, peer, topics, start=Contender):
     """Yield the contenders by label, with the peer first if it is installed."""
-    wanted = {label: ("ours", checkout) for label, checkout in options.source}
+    wanted = {}
+    if "asyncio" in options.loops:
+        wanted |= {label: ("ours", checkout) for label, checkout in options.source}
+    if "trio" in options.loops:
+        wanted |= {label + ON_TRIO: ("trio", checkout) for label, checkout in options.source}
     missing = find_missing(peer)
     if peer == "grpc" and importlib.util.find_spec("grpc") is None:
         missing = "grpcio is not installed (pip install --group bench)"
@@ -184,18 +193,23 @@ def compare(title, options, contenders, play, targets=TARGETS):
         loads.append(os.getloadavg()[0])
     print(f"\n{title}; load {spread(loads, 1)}")
     for label in contenders:
-        line = f"  {label:12} CPU {spread(cpu[label], 3):>26} ms"
+        line = f"  {label:20} CPU {spread(cpu[label], 3):>26} ms"
         line += f"  wake-ups {statistics.median(wakes[label]):6.1f}"
         if delays[label]:
             line += f"  median delay {1000 * statistics.median(delays[label]):.2f} ms"
         print(line)
     labels, first_source = list(contenders), options.source[0][0]
-    for base in dict.fromkeys([labels[0], first_source]):
-        has_target = title in targets and (base != first_source or title.startswith("idle"))
+    firsts = [label for label in (first_source, first_source + ON_TRIO) if label in labels]
+    for base in dict.fromkeys([labels[0], *firsts]):
+        is_peer = base not in firsts
+        has_target = title in targets and (is_peer or title.startswith("idle"))
         for label in labels[labels.index(base) + 1 :]:
+            is_on_trio = label.endswith(ON_TRIO)
+            if not is_peer and is_on_trio != base.endswith(ON_TRIO):
+                continue
             ratios = [a / b for a, b in zip(cpu[label], cpu[base], strict=True)]
-            line = f"  {f'CPU {label} / {base}':28} {spread(ratios, 2)}"
-            if has_target:
+            line = f"  {f'CPU {label} / {base}':34} {spread(ratios, 2)}"
+            if has_target and not is_on_trio:
                 verdict = harness.Measure(title, "", ratios, targets[title]).verdict
                 line += f"  at most {targets[title]:.2f}: {verdict}"
             print(line)
@@ -270,7 +284,7 @@ def busy(options):
             print(f"\nbusy, steps of {1000 * step:g} ms; load {os.getloadavg()[0]:.1f}")
             for at, (unit, target) in enumerate(targets.items()):
                 for label, rows in rounds.items():
-                    line = f"  {label:12} {spread([row[at] for row in rows], 1):>28} {unit:10}"
+                    line = f"  {label:20} {spread([row[at] for row in rows], 1):>28} {unit:10}"
                     if label != "redis" and "redis" in rounds:
                         ratios = [a[at] / b[at] for a, b in zip(rows, rounds["redis"], strict=True)]
                         line += f"  / redis {spread(ratios, 2)}, target {target}"
@@ -306,6 +320,8 @@ def main():
     add("shapes", nargs="*", metavar="SHAPE", help="shapes to run (default all)")
     add("--source", action="append", type=parse_source, metavar="LABEL=CHECKOUT", help="repeatable")
     add("--workers", type=int, nargs="+", help="default 2 8 32; everyone and idle use the largest")
+    loops = ["asyncio", "trio"]
+    add("--loops", nargs="+", choices=loops, default=loops, help="our workers' (default both)")
     add("--rounds", type=int, default=5, help="number of rounds (default 5)")
     add("--seconds", type=float, default=2.0, help="length of a round (default 2; idle doubles it)")
     add("--settle", type=float, default=8.0, help="seconds of rest after the joins (default 8)")

@@ -177,6 +177,7 @@ def main():
     parser.add_argument("--workers", type=int, help="number of workers")
     parser.add_argument("--rounds", type=int, help="number of rounds, or of new workers")
     parser.add_argument("--without-redis", action="store_true", help="measure only trio-gossip")
+    parser.set_defaults(loops=["asyncio"])  # for open_contenders
     options = parser.parse_args()
     sizes = {"workers": 8, "rounds": 5, "writes": 800, "keys": KEYS, "settle": 8}
     if options.short:

@@ -1,4 +1,4 @@
-"""An asyncio worker, which ``bench_everyday.py`` controls with JSON lines.
+"""A worker on asyncio or trio, which ``bench_everyday.py`` controls with JSON lines.
 
 Its arguments are the contender and the checkout to import. It imports only its own library.
 """
@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import struct
 import sys
 import time
@@ -25,7 +26,20 @@ class Application:
 
     def __init__(self, stack):
         self._stack, self._delays, self._expected = stack, [], None
-        self._complete = asyncio.Event()
+        self._complete = self._event()
+        self._tasks = []  # asyncio keeps only weak references to them
+
+    # A worker on trio replaces these four.
+    _event = staticmethod(asyncio.Event)
+    _sleep = staticmethod(asyncio.sleep)
+
+    def _start(self, function, *arguments):
+        self._tasks.append(asyncio.create_task(function(*arguments)))
+
+    async def _wait_complete(self, seconds):
+        timer = asyncio.get_running_loop().call_later(seconds, self._complete.set)
+        await self._complete.wait()
+        timer.cancel()
 
     def _arrive(self, payload):
         self._delays.append(time.monotonic() - SENT_AT.unpack_from(payload)[0])
@@ -35,15 +49,13 @@ class Application:
     async def exchange(self, start, seconds, sends, size, expected):
         """Publish each (offset, topic) of ``sends``, and return the delays of what arrives."""
         self._expected, filler = expected, bytes(size - SENT_AT.size)
-        self._complete.clear()
+        self._complete = self._event()
         for offset, topic in sends:
-            await asyncio.sleep(start + offset - time.monotonic())
+            await self._sleep(max(start + offset - time.monotonic(), 0))
             await self._publish(topic, SENT_AT.pack(time.monotonic()) + filler)
         if len(self._delays) < expected:
             timeout = max(start + seconds - time.monotonic(), 0) + TIMEOUT_SECONDS
-            timer = asyncio.get_running_loop().call_later(timeout, self._complete.set)
-            await self._complete.wait()
-            timer.cancel()
+            await self._wait_complete(timeout)
         delays, self._delays = self._delays, []
         return delays
 
@@ -51,19 +63,20 @@ class Application:
         """Start a task that computes, and yields to the loop every ``step`` seconds."""
 
         async def work():
-            while True:
+            while self._is_computing:
                 end = time.perf_counter() + step
                 while time.perf_counter() < end:
                     pass
                 self._steps += 1
-                await asyncio.sleep(0)
+                await self._sleep(0)
 
-        self._steps, self._work = 0, asyncio.create_task(work())
+        self._steps, self._is_computing = 0, True
+        self._start(work)
 
     async def progress(self, stop):
         """Return the time and that task's steps so far, and optionally stop it."""
         if stop:
-            self._work.cancel()
+            self._is_computing = False
         return time.monotonic(), self._steps
 
     async def echo(self, count, size):
@@ -105,13 +118,36 @@ class Ours(Application):
             await self._cluster.wait_member(name)
         self._callee = names[0]
         if topics:
-            self._reader = asyncio.create_task(read(self._cluster.subscribe(*topics)))
+            self._start(read, self._cluster.subscribe(*topics))
 
     async def _publish(self, topic, payload):
         self._cluster.publish(topic, payload)
 
     def _call(self, request):
         return self._cluster.ask(self._callee, "echo", request)
+
+
+class OursOnTrio(Ours):
+    """A trio program, whose member runs in the program's own thread."""
+
+    def __init__(self, stack):
+        import trio
+
+        self._trio, self._event, self._sleep = trio, trio.Event, trio.sleep
+        super().__init__(stack)
+
+    def _start(self, function, *arguments):
+        self._nursery.start_soon(function, *arguments)
+
+    async def _wait_complete(self, seconds):
+        with self._trio.move_on_after(seconds):
+            await self._complete.wait()
+
+    async def open(self, name, address):
+        own_address = await super().open(name, address)
+        self._nursery = await self._stack.enter_async_context(self._trio.open_nursery())
+        self._stack.callback(self._nursery.cancel_scope.cancel)
+        return own_address
 
 
 class Redis(Application):
@@ -130,7 +166,7 @@ class Redis(Application):
         if topics:
             pubsub = self._client.pubsub()
             await pubsub.subscribe(*topics)
-            self._reader = asyncio.create_task(read(pubsub))
+            self._start(read, pubsub)
 
 
 class Grpc(Application):
@@ -155,11 +191,9 @@ class Grpc(Application):
         """Do nothing: the first call connects."""
 
 
-async def main(contender, checkout):
+async def obey(contender, checkout, commands):
+    """Run each line of ``commands`` on a contender, and print its result."""
     sys.path[:0] = [checkout, str(Path(checkout, "transports"))]
-    commands = asyncio.StreamReader(limit=1 << 24)
-    protocol = asyncio.StreamReaderProtocol(commands)
-    await asyncio.get_running_loop().connect_read_pipe(lambda: protocol, sys.stdin)
     async with AsyncExitStack() as stack:
         application = contender(stack)
         async for line in commands:
@@ -169,5 +203,29 @@ async def main(contender, checkout):
             print(json.dumps({"done": do, "result": result}), flush=True)
 
 
+async def main(contender, checkout):
+    commands = asyncio.StreamReader(limit=1 << 24)
+    protocol = asyncio.StreamReaderProtocol(commands)
+    await asyncio.get_running_loop().connect_read_pipe(lambda: protocol, sys.stdin)
+    await obey(contender, checkout, commands)
+
+
+def main_on_trio(checkout):
+    import trio
+
+    async def commands():
+        rest = b""
+        async for data in trio.lowlevel.FdStream(os.dup(sys.stdin.fileno())):
+            *lines, rest = (rest + data).split(b"\n")
+            for line in lines:
+                yield line
+
+    trio.run(obey, OursOnTrio, checkout, commands())
+
+
 if __name__ == "__main__":
-    asyncio.run(main({"redis": Redis, "grpc": Grpc, "ours": Ours}[sys.argv[1]], sys.argv[2]))
+    kind, checkout = sys.argv[1:]
+    if kind == "trio":
+        main_on_trio(checkout)
+    else:
+        asyncio.run(main({"redis": Redis, "grpc": Grpc, "ours": Ours}[kind], checkout))

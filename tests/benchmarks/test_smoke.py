@@ -27,14 +27,18 @@ OPTIONS = {
 }
 """Options of the scripts for which ``--quick`` takes too long."""
 
+RUNS = [
+    *(pytest.param(name, OPTIONS.get(name, "--quick"), id=name) for name in SCRIPTS),
+    pytest.param("calls", "--quick --applications", id="calls of applications"),
+]
+
 
 @pytest.mark.long
 @pytest.mark.sockets
 @pytest.mark.skipif(sys.platform != "linux", reason="the benchmarks read Linux's /proc")
-@pytest.mark.parametrize("name", SCRIPTS)
-def test_a_script_runs_to_its_end(name):
-    options = OPTIONS.get(name, "--quick").split()
-    command = [sys.executable, BENCHMARKS / f"bench_{name}.py", *options]
+@pytest.mark.parametrize(("name", "options"), RUNS)
+def test_a_script_runs_to_its_end(name, options):
+    command = [sys.executable, BENCHMARKS / f"bench_{name}.py", *options.split()]
     done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
     assert done.returncode == 0, done.stderr
     assert done.stdout
