@@ -1,4 +1,4 @@
-"""Three real processes with keys, stores and traffic go from 0.6 or 0.7 to this version and back."""
+"""Three real processes with keys, stores and traffic go from a release to this code and back."""
 
 import json
 import os
