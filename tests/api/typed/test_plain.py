@@ -47,7 +47,6 @@ CONFIGS = [
     {"ser_json_inf_nan": "constants"},
     {"ser_json_inf_nan": "strings"},
     {"validate_default": True},
-    {"alias_generator": str.upper},
 ]
 
 
@@ -94,7 +93,7 @@ def test_both_ways_give_the_same_bytes_values_set_fields_and_refusals(seed, monk
     for _ in range(40):
         kind, make = random_type(rng)
         fast, general = Codec(kind, "it"), Codec(kind, "it")
-        general.library.plain_writer = None
+        general.library.plain = None
         for _ in range(15):
             value, method = make(), rng.choice(["dump", "dump_result"])
             with monkeypatch.context() as uncached:
@@ -103,7 +102,7 @@ def test_both_ways_give_the_same_bytes_values_set_fields_and_refusals(seed, monk
                 uncached.setattr("trio_gossip._api.typed.conversion.encode_unset", encode_anew)
                 expected = outcome(general, method, value)
             assert outcome(fast, method, value) == expected
-            short += fast.library.plain_writer.try_dump(value) is not None
+            short += fast.library.plain.try_dump(value) is not None
             refused += isinstance(expected, str)
     assert min(short, refused) > 100
 
@@ -132,25 +131,30 @@ class Written(Item):
         return {}
 
 
+class Renamed(Item):
+    model_config = ConfigDict(alias_generator=str.upper)
+
+
 class Outer(BaseModel):
     item: Item = Item()
 
 
 @pytest.mark.parametrize("kind", [str, None, list[int], Item])
 def test_a_type_of_only_json_types_is_plain(kind):
-    assert Codec(kind, "it").library.plain_writer is not None
+    assert Codec(kind, "it").library.plain is not None
 
 
 @pytest.mark.parametrize(
     "kind",
     [
         *(Any, list, SecretStr, int | str, set[int], list[Item], Open, Hooked, Written, Outer),
+        Renamed,
         Annotated[int, AfterValidator(abs)],
         Annotated[int, PlainSerializer(abs)],
     ],
 )
 def test_any_other_type_gets_every_check(kind):
-    assert Codec(kind, "it").library.plain_writer is None
+    assert Codec(kind, "it").library.plain is None
 
 
 @pytest.mark.parametrize("number", [nan, inf, -inf])
@@ -165,6 +169,12 @@ def test_values_with_the_same_marks_do_not_share_their_set_fields():
     payload = codec.dump(Item(title="a"))
     codec.load(payload).price = 1.0
     assert codec.load(payload).model_fields_set == {"title"}
+
+
+@pytest.mark.parametrize("ending", [b"\n", b"\r\n "])
+def test_white_space_with_a_line_break_holds_no_marks(ending):
+    payload = Codec(Item, "it").dump(Item(title="a")) + ending
+    assert marks.detach(payload) == (payload, None, False)
 
 
 @pytest.mark.parametrize(("length", "is_kept"), [(10, True), (5000, False)])

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, get_args, get_origin
 
 from trio_gossip._api.typed.deferred import complete
@@ -67,9 +68,13 @@ class Codec:
             raise TypeError(f"{what} cannot have the type {kind!r}: {error}") from None
         self.library: Pydantic | Msgspec = library
         self.dump_unchecked: Callable[[object], bytes] = library.dump
-        self._load_json: Callable[[bytes], Any] = library.load
         self._choices = union_classes(kind)
         self._records = _outer_records(kind)
+
+    @cached_property
+    def _load_json(self) -> Callable[[bytes], Any]:
+        """The function that validates JSON. The schema may be incomplete until its first use."""
+        return (self.library.plain or self.library).load
 
     def dump_result(self, value: object) -> bytes:
         """Encode what a handler returns, which may be a dict or an ORM's row for a model."""
@@ -96,8 +101,8 @@ class Codec:
             expected = self._class.__name__
             found = type(value).__name__
             raise TypeError(f"{self.what} must be {expected}, not {found}")
-        writer = self.library.plain_writer
-        if writer is not None and (payload := writer.try_dump(value)) is not None:
+        plain = self.library.plain
+        if plain is not None and (payload := plain.try_dump(value)) is not None:
             return payload
         return self._dump_any(value)
 
@@ -211,12 +216,19 @@ class Codec:
             return f"reading changes it into something invalid: {_describe(error)}"
         return find_change(read, again, self._choices, data, exact=True)
 
-    def load(self, data: bytes, what: str = "") -> Any:
-        """Decode a payload; an empty one is ``null``. Raise ValueError if it does not fit."""
+    def load(self, data: bytes, what: str = "", name: str = "") -> Any:
+        """Decode a payload; an empty one is ``null``. Raise ValueError if it does not fit.
+
+        Args:
+            data: The payload.
+            what: Another subject for the error message, such as ``"the value of the key"``.
+            name: The name that follows that subject.
+        """
         try:
             return self._load(data or b"null")
         except Exception as error:  # a validator may raise anything
-            raise ValueError(f"{what or self.what} does not fit: {_describe(error)}") from None
+            subject = f"{what} {name!r}" if what else self.what
+            raise ValueError(f"{subject} does not fit: {_describe(error)}") from None
 
 
 def _outer_records(kind: Any) -> tuple[type, ...]:

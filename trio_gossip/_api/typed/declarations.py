@@ -245,7 +245,7 @@ class SharedValue(_Template, Generic[Value, Read_co]):
 
     def _load(self, key: str, data: bytes | None) -> Any:
         data = self._default if data is None else data
-        return None if data is None else self._codec.load(data, f"the value of the key {key!r}")
+        return None if data is None else self._codec.load(data, "the value of the key", key)
 
     @property
     def _prefix(self) -> str:

@@ -11,7 +11,7 @@ import attrs
 
 from trio_gossip._api.typed.deferred import complete
 from trio_gossip._api.typed.hints import is_model
-from trio_gossip._api.typed.plain import PlainWriter, is_plain
+from trio_gossip._api.typed.plain import PlainCodec, is_plain
 from trio_gossip._api.typed.second_reading import Reshaping, find_reshaping
 from trio_gossip._api.typed.shapes import schema_types
 
@@ -62,11 +62,11 @@ class Pydantic:
         return not self.types.isdisjoint(_DEFERRED)
 
     @cached_property
-    def plain_writer(self) -> PlainWriter | None:
-        """The short way to write a value, if the type is plain."""
+    def plain(self) -> PlainCodec | None:
+        """The short way to write and read a value, if the type is plain."""
         if not is_plain(self.schemas[0]):
             return None
-        return PlainWriter(self._adapter, may_have_unset=self.may_have_unset)
+        return PlainCodec(self._adapter, may_have_unset=self.may_have_unset)
 
     @cached_property
     def may_have_unset(self) -> bool:
@@ -103,12 +103,14 @@ class Pydantic:
     def load(self, data: bytes) -> Any:
         """Validate JSON."""
         validator = self._adapter.validator
+        if not self.is_deferred:
+            return validator.validate_json(data, by_alias=True, by_name=True)
         if "generator" in self.types:  # validate_json takes text for an Iterable
             with suppress(ValueError):  # a strict type accepts only JSON
                 value = validator.validate_python(json.loads(data), by_alias=True, by_name=True)
                 return complete(value, validate=True)
         value = validator.validate_json(data, by_alias=True, by_name=True)
-        return complete(value, validate=True) if self.is_deferred else value
+        return complete(value, validate=True)
 
 
 class Msgspec:
@@ -124,7 +126,7 @@ class Msgspec:
     """
 
     is_deferred: Final = False
-    plain_writer: Final = None
+    plain: Final = None
 
     def __init__(self, kind: Any, make_codec: Callable[[Any, str], Any]) -> None:
         import msgspec

@@ -44,6 +44,12 @@ class ByName(dict[str, "Mark"]):
     __slots__ = ()
 
 
+class OnlyUnset(ByName):
+    """Received marks that are all ``Flag.UNSET``, as most are. They are applied in one step."""
+
+    __slots__ = ()
+
+
 @attrs.define
 class ByPosition:
     """The marks of a container's items, in their order."""
@@ -103,7 +109,7 @@ def detach(data: bytes) -> tuple[bytes, Marks | None, bool]:
     Payloads may share the marks, so do not change them. Marks that cannot be decoded at all may
     raise any exception.
     """
-    body = data.rstrip(b" \t")
+    body = data.rstrip()  # twice as fast as naming the two characters of marks
     space = data[len(body) :]
     if not space:
         return data, None, False
@@ -120,11 +126,16 @@ _encode_short: Final = lru_cache(maxsize=_CACHED)(to_white_space)
 @lru_cache(maxsize=_CACHED)
 def _decode_short(space: bytes) -> tuple[Marks | None, bool] | None:
     """Return the marks and the flag ``omit``, or None unless the white space holds short marks."""
+    if space.strip(b" \t"):  # other white space, such as a line break
+        return None
     text = from_white_space(space, _SHORT_TEXT)
     if text is None or len(text) == _SHORT_TEXT:  # a text of that length may have been cut off
         return None
     omit, tree = json.loads(text)
-    return _parse_marks(tree), bool(omit)
+    marks = _parse_marks(tree)
+    if isinstance(marks, ByName) and all(mark is _UNSET for mark in marks.values()):
+        marks = OnlyUnset(marks)
+    return marks, bool(omit)
 
 
 def _to_json(mark: UnsetWithParts | ByPosition | Column) -> object:

@@ -1,15 +1,16 @@
-"""The short way to write the values of a plain type, which most declarations have.
+"""The short way to write and read the values of a plain type, which most declarations have.
 
 A type is *plain* if it consists of JSON's own types, at most with one model around them, and has no
-validator or serializer. Then a value has no secret, union or inner model to look for.
+validator, serializer or alias. Then a value has no secret, union or inner model to look for.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Final
 
-from trio_gossip._api.typed.shapes import MODEL_CONTENT, is_table, is_validator, schema_nodes
-from trio_gossip._api.typed.unset import encode_unset
+from trio_gossip._api.typed.shapes import is_table, is_validator, schema_nodes
+from trio_gossip._api.typed.unset import encode_flat
 
 _JSON_TYPES: Final = frozenset(
     ["str", "int", "float", "bool", "none", "literal", "nullable", "list", "dict"]
@@ -23,7 +24,12 @@ def is_plain(schema: dict[str, Any]) -> bool:
         if not _is_ordinary_model(schema):
             return False
         schema = schema["schema"]
-    return all(node["type"] in _JSON_TYPES | _FIELD_TYPES for node, _ in schema_nodes(schema))
+    return all(_is_plain_node(node) for node, _ in schema_nodes(schema))
+
+
+def _is_plain_node(node: dict[str, Any]) -> bool:
+    has_alias = "validation_alias" in node or "serialization_alias" in node
+    return node["type"] in _JSON_TYPES | _FIELD_TYPES and not has_alias
 
 
 def _is_ordinary_model(schema: dict[str, Any]) -> bool:
@@ -39,26 +45,36 @@ def _is_ordinary_model(schema: dict[str, Any]) -> bool:
     return model.__eq__ is pydantic.BaseModel.__eq__
 
 
-class PlainWriter:
-    """The writer of one plain type. It refuses nothing, and leaves any doubt to ``Codec``."""
+class PlainCodec:
+    """The JSON form of one plain type. It refuses no value, and leaves any doubt to ``Codec``.
+
+    Attributes:
+        load: Validates JSON.
+    """
 
     def __init__(self, adapter: Any, *, may_have_unset: bool) -> None:
-        self._is_model = adapter.core_schema["type"] == "model"
+        self._model = adapter.core_schema.get("cls")
+        """The class of the model, or None if the type has none."""
         self._may_have_unset = may_have_unset
         self._write = adapter.serializer.to_json
-        self._read = adapter.validator.validate_json
+        self.load: Callable[[bytes], Any] = adapter.validator.validate_json
 
-    def try_dump(self, value: object) -> bytes | None:
+    def try_dump(self, value: Any) -> bytes | None:
         """Return the payload of a value that arrives exactly as it is, and None for any other."""
+        model = self._model
+        if model is not None and type(value) is not model:  # a subclass may have further fields
+            return None
         # Even a plain value must be read back. It may be NaN, which is written as null, or an
         # assignment may have broken a field's constraint.
         try:
-            data: bytes = self._write(value, by_alias=False, round_trip=True, warnings="error")
-            read = self._read(data, by_alias=True, by_name=True)
-            if not self._is_model:
-                return data if value == read else None
-            if MODEL_CONTENT(value) != MODEL_CONTENT(read):  # a model's own == is slow
+            data: bytes = self._write(value, warnings="error")
+            read = self.load(data)
+            # A model's own == is slow.
+            is_intact = value == read if model is None else value.__dict__ == read.__dict__
+            if not is_intact:
                 return None
         except Exception:  # `Codec` mends or explains it
             return None
-        return data + encode_unset(value) if self._may_have_unset else data
+        if self._may_have_unset:
+            return data + encode_flat(value.__class__, frozenset(value.__pydantic_fields_set__))
+        return data

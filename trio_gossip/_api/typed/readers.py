@@ -155,7 +155,7 @@ class TypedMessages(_Closing[Item_co], Generic[Value, Item_co]):
         if (topic := self._topics.get(item.topic)) is None:  # it has been discarded
             return None
         try:
-            value = topic._codec.load(item.payload, f"a message on the topic {item.topic!r}")
+            value = topic._codec.load(item.payload, "a message on the topic", item.topic)
         except ValueError as error:
             gap = Gap(item.sender, "invalid", str(error))
             self._report(gap)

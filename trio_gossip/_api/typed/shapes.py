@@ -17,7 +17,7 @@ _VALIDATORS: Final = {"function-before", "function-after", "function-wrap"}
 _MAY_BE_RECORDS: Final = ("model", "dataclass", "definition-ref", "any", "function-plain")
 """The schema types that can stand for a record, which is a model or a dataclass."""
 
-MODEL_CONTENT: Final = attrgetter("__class__", "__dict__", "__pydantic_extra__")
+_MODEL_CONTENT: Final = attrgetter("__class__", "__dict__", "__pydantic_extra__")
 """Returns a model's class, fields and extra fields, as a tuple that is fast to compare."""
 
 
@@ -181,8 +181,8 @@ def is_unchanged(sent: Any, read: Any) -> bool:
             return is_unchanged(list(sent.values()), list(read.values()))
 
         if are_rows(sent) and len(sent) == len(read):  # map() would stop at the shorter list
-            sent_rows = map(MODEL_CONTENT, sent)
-            read_rows = map(MODEL_CONTENT, read)
+            sent_rows = map(_MODEL_CONTENT, sent)
+            read_rows = map(_MODEL_CONTENT, read)
             if all(map(eq, sent_rows, read_rows)):
                 return True
             # A mismatch is not final, because this test can be stricter than ==. It tells Page from

@@ -18,6 +18,7 @@ from trio_gossip._api.typed.marks import (
     Column,
     Flag,
     Marks,
+    OnlyUnset,
     UnsetWithParts,
     encode_marks,
 )
@@ -68,7 +69,7 @@ def encode_unset(value: Any) -> bytes:
     """Return the white space that follows a value's JSON to mark its unset fields."""
     kind = value.__class__
     if is_flat(kind):
-        return _encode_flat(kind, frozenset(value.__pydantic_fields_set__))
+        return encode_flat(kind, frozenset(value.__pydantic_fields_set__))
     return encode_marks(find_marks(value, omit=False), omit=False)
 
 
@@ -166,7 +167,7 @@ def _mark_flat(kind: Any, given: frozenset[str]) -> ByName | None:
 
 
 @lru_cache(maxsize=1024)
-def _encode_flat(kind: Any, given: frozenset[str]) -> bytes:
+def encode_flat(kind: Any, given: frozenset[str]) -> bytes:
     """Encode the marks of a model without further records. Few sets of given fields occur."""
     return encode_marks(_mark_flat(kind, given), omit=False)
 
@@ -195,7 +196,10 @@ def apply_marks(value: Any, marks: Marks) -> None:
     Marks for parts that the value lacks are ignored, since the receiver's type may differ from the
     sender's. So are those for a set, whose order is not the sender's; see ``second_reading.py``.
     """
-    if isinstance(marks, ByName):
+    if isinstance(marks, OnlyUnset):
+        if given := getattr(value, "__pydantic_fields_set__", None):
+            given.difference_update(marks)
+    elif isinstance(marks, ByName):
         _apply_by_name(value, marks)
     elif isinstance(marks, ByPosition):
         for item, inner in zip(_items(value), marks.items, strict=False):
