@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
 
 R = TypeVar("R")
+R_co = TypeVar("R_co", covariant=True)
 
 FOLLOW_SECONDS: Final = 1.0
 """Seconds after which a thread that waits for a member no longer keeps the program running."""
@@ -72,6 +73,22 @@ class ExitHandler:
         """Remove the handler."""
         self._callback = None
         self._finalizer.cancel()
+
+
+class Waitable(Protocol[R_co]):
+    """The side of a future that a waiting thread uses."""
+
+    def done(self) -> bool:
+        """Return whether the outcome is set."""
+        ...
+
+    def result(self, timeout: float | None = None) -> R_co:
+        """Wait for the outcome, and return its value or raise its error."""
+        ...
+
+    def exception(self, timeout: float | None = None) -> BaseException | None:
+        """Wait for the outcome, and return its error if it has one."""
+        ...
 
 
 class _Member(Protocol):
@@ -206,7 +223,7 @@ class Program:
             self._looping.setdefault(me, since)
             self._exit_if_over()
 
-    def wait_for_result(self, future: Future[R], timeout: float | None) -> R:
+    def wait_for_result(self, future: Waitable[R], timeout: float | None) -> R:
         """Wait for a result, but raise SystemExit if the program has ended.
 
         Raises:
@@ -243,7 +260,7 @@ class Program:
             raise SystemExit
 
 
-def _wait_for_ctrl_c_too(future: Future[R], end: float) -> R:
+def _wait_for_ctrl_c_too(future: Waitable[R], end: float) -> R:
     """Wait for a result in slices, because on Windows Ctrl-C does not end a wait for a lock."""
     while not future.done() and (remaining := end - monotonic()) > 0:
         with suppress(TimeoutError):
