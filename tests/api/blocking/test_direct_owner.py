@@ -1,6 +1,8 @@
 """From threads, ``ask_owner`` makes its first attempt without a task, and routes as on trio."""
 
 import asyncio
+import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -11,12 +13,14 @@ from tests.runtime.rpc.test_owner_catching_up import TYPED, counter, key_of
 from trio_gossip import (
     AnswerError,
     CallTimeoutError,
+    PeerUnreachableError,
     QuestionRefusedError,
     open_member,
     start_member,
 )
 from trio_gossip._api.blocking.bridge import ThreadBridge
 from trio_gossip._runtime.readiness import Hold
+from trio_gossip._runtime.rpc import owner
 
 pytestmark = pytest.mark.sockets
 
@@ -145,6 +149,85 @@ def test_a_slow_or_busy_owner_keeps_its_key(members, key):
             b.ask_owner(key, "slow")
     finally:
         finish.set()
+
+
+def test_a_leaving_owner_finishes_its_call_and_is_passed_over_for_new_ones(members, key):
+    a, b = members
+    started, finish = threading.Event(), threading.Event()
+
+    @a.answers("slow")
+    def slow(_):
+        started.set()
+        finish.wait(PATIENCE)
+        return b"a"
+
+    a.answers("only a")(lambda _: b"a")
+    with ThreadPoolExecutor() as pool:
+        try:
+            call = pool.submit(b.ask_owner, key, "slow", timeout=PATIENCE)
+            assert started.wait(PATIENCE)
+            leaving = a._thread.start_leaving(None)
+            while b.ask_owner(key, "who", timeout=PATIENCE) == b"a":
+                assert not leaving.future.done()
+            assert servers(a, key) == servers(b, key) == {"b"}
+            with pytest.raises(QuestionRefusedError) as refused:
+                b.ask_owner(key, "only a", timeout=PATIENCE)
+            assert refused.value.reason == "leaving"
+            assert a.ask_owner(key, "only a", timeout=PATIENCE) == b"a"  # as the last resort
+        finally:
+            finish.set()
+        assert call.result() == b"a"
+        leaving.future.result(PATIENCE)
+
+
+DYING_OWNER = """
+import os, sys
+from trio_gossip import start_member
+
+with start_member("a", "127.0.0.1:0", join=[sys.argv[1]]) as a:
+    a.answers("work")(lambda _: os._exit(0))
+    a.wait_ready()
+    print("ready", flush=True)
+    sys.stdin.read()
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("again", [False, True])
+def test_a_call_whose_owner_dies_is_repeated_only_if_that_is_allowed(again, monkeypatch):
+    monkeypatch.setattr(owner, "MOVE_SECONDS", PATIENCE)  # however long the detection takes
+    served = []
+    with start_member("b", HERE) as b:
+        b.answers("work")(lambda question: served.append(question.payload))
+        command = [sys.executable, "-c", DYING_OWNER, str(b.local.address)]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as a:
+            assert a.stdout.readline().strip() == b"ready"
+            b.within(PATIENCE).wait_member("a")
+            key = key_of(b, "a", "b")
+            ask = partial(b.ask_owner, key, "work", again=again, timeout=PATIENCE)
+            if again:
+                ask(b"started")
+            else:
+                with pytest.raises(PeerUnreachableError):
+                    ask(b"started")
+            assert a.wait(PATIENCE) == 0
+        ask(b"unsent")  # a call that no owner has received may always move on
+    assert served == ([b"started", b"unsent"] if again else [b"unsent"])
+
+
+def test_a_timeout_of_the_first_attempt_counts_once_for_the_name(members, key, monkeypatch):
+    a, b = members
+    finish = threading.Event()
+    a.answers("slow")(lambda _: finish.wait(PATIENCE) and b"")
+    outcomes = []
+    tally = b._inside._driver.rpc_client.tally
+    monkeypatch.setattr(type(tally), "record", lambda own, *call: outcomes.append((own, *call[:2])))
+    try:
+        with pytest.raises(CallTimeoutError):
+            b.ask_owner(key, "slow", timeout=0.1)
+    finally:
+        finish.set()
+    assert [outcome for own, _, outcome in outcomes if own is tally] == ["timed_out"]
 
 
 def test_a_mistake_raises_as_on_trio(members):

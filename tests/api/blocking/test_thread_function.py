@@ -1,7 +1,7 @@
 """A plain handler runs without a trio task, and its thread holds one slot until it returns."""
 
 import asyncio
-from contextvars import copy_context
+from contextvars import ContextVar, copy_context
 
 import pytest
 import trio
@@ -100,3 +100,20 @@ def test_a_thread_that_cannot_start_fails_only_its_call(monkeypatch):
             with pytest.raises(AnswerError, match="can't start new thread"):
                 a.ask("a", "echo", timeout=30)
         assert a.ask("a", "echo", b"2", timeout=30) == b"2"
+
+
+@pytest.mark.sockets
+def test_each_call_sees_the_variables_of_the_registration_and_not_of_an_earlier_call():
+    variable = ContextVar("variable", default=b"unset")
+
+    def swap(question):
+        before = variable.get()
+        variable.set(question.payload)
+        return before
+
+    with start_member("a", "127.0.0.1:0") as a:
+        a.answers("without")(swap)
+        variable.set(b"registered")
+        a.answers("with")(swap)
+        seen = [a.ask("a", name, b"leaked", timeout=30) for name in ["with", "without"] * 2]
+    assert seen == [b"registered", b"unset"] * 2
