@@ -18,7 +18,7 @@ from trio_gossip.engine.membership._table import Entry, Membership
 
 if TYPE_CHECKING:
     import random
-    from collections.abc import Callable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
     from trio_gossip._model.addresses import Address
     from trio_gossip._model.members import Member
@@ -121,6 +121,10 @@ class SharedTable(Membership):
         for name in self._gone:
             del rows[name]
         return iter(rows.values())
+
+    def snapshot(self) -> Iterable[Entry]:
+        """Return the present entries, including the shared ones. Iteration copies them already."""
+        return iter(self)
 
     def get(self, name: str) -> Entry | None:
         """Return the entry for ``name``, which may be shared, or None if there is none."""
