@@ -75,7 +75,9 @@ def _open_connections() -> _Connections:
         databases = connections.all(initialized_only=True)
     else:
         databases = connections.all()
-    return {each: each.connection for each in databases if each.connection is not None}
+    return {
+        database: database.connection for database in databases if database.connection is not None
+    }
 
 
 class _Kept:

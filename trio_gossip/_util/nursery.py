@@ -49,7 +49,7 @@ class ProtectedNursery:
         try:
             return await self._manager.__aexit__(kind, error, traceback)
         except BaseExceptionGroup as group:
-            errors = [each for each in group.exceptions if not isinstance(each, trio.Cancelled)]
+            errors = [inner for inner in group.exceptions if not isinstance(inner, trio.Cancelled)]
             is_only_ctrl_c = len(errors) == 1 and isinstance(errors[0], KeyboardInterrupt)
             if not is_only_ctrl_c:
                 raise

@@ -77,7 +77,7 @@ def data_record(cluster: Cluster) -> Record:
     )
     return {
         "maps": [
-            {"name": each.name, "keys": each.keys, "bytes": each.size} for each in listed_maps
+            {"name": usage.name, "keys": usage.keys, "bytes": usage.size} for usage in listed_maps
         ],
         "more_maps": len(maps) - len(listed_maps),
         "maps_used_ratio": maps_fullness,

@@ -186,7 +186,7 @@ def _describe(error: BaseException) -> str:
     """Say what went wrong, without the exception groups of the tests' nurseries."""
     if isinstance(error, BaseExceptionGroup):
         group = cast("BaseExceptionGroup[BaseException]", error)
-        return "; ".join(_describe(each) for each in group.exceptions)
+        return "; ".join(_describe(inner) for inner in group.exceptions)
     if isinstance(error, trio.TooSlowError):
         return "a call was still waiting when the test timed out"
     return f"{type(error).__name__}: {error}"

@@ -22,7 +22,7 @@ class AddressRules(Rules):
     ) -> None:
         before = left.local_address, right.local_address
         assert before[0] != before[1]
-        assert all(type(each) is Address and 0 < each.port < 65536 for each in before)
+        assert all(type(address) is Address and 0 < address.port < 65536 for address in before)
         left.send_packet(b"x", before[1])
         assert await self.receive(right, 1)
         assert (left.local_address, right.local_address) == before
@@ -42,9 +42,9 @@ class AddressRules(Rules):
     async def test_an_address_of_its_own_stands_for_itself(
         self, left: Transport, right: Transport
     ) -> None:
-        for each in (left, right):
+        for transport in (left, right):
             with trio.fail_after(self.seconds_max):
-                assert await left.resolve(each.local_address) == [each.local_address]
+                assert await left.resolve(transport.local_address) == [transport.local_address]
 
     @rule(
         "resolve raises OSError for an unknown or malformed host. If the test class sets "
