@@ -340,15 +340,16 @@ def test_a_blocking_member_runs_added_jobs_in_threads_of_its_own():
 @pytest.fixture
 def stuck(monkeypatch):
     """Provide a function that blocks until the test ends, without holding the virtual clock."""
-    released, began = threading.Event(), []
+    released, has_begun, began = threading.Event(), threading.Event(), []
 
     def work(name):
         began.append(name)
+        has_begun.set()
         released.wait(PATIENCE)
 
     monkeypatch.setattr("trio_gossip.testing.kit.loop.THREAD_WAIT", 0.0)
     monkeypatch.setattr(VirtualLoop, "holding_clock", lambda _: nullcontext())
-    work.began, work.released = began, released
+    work.began, work.has_begun, work.released = began, has_begun, released
     yield work
     released.set()
 
@@ -473,7 +474,13 @@ def test_a_once_only_call_raises_at_its_timeout_although_its_thread_goes_on(stuc
     async def main(network):
         async with network.clusters("a", "b") as members:
             calls = [each.run_once("job", stuck, each, timeout=2) for each in members]
-            return await asyncio.gather(*calls, return_exceptions=True)
+            results = asyncio.gather(*calls, return_exceptions=True)
+            while not any(job.runner for job in members[0].jobs()):
+                await asyncio.sleep(0.1)
+            await asyncio.sleep(0.5)  # so that the runner has started its thread
+            # Block the loop, or the virtual timeout could pass before the real thread has begun.
+            assert stuck.has_begun.wait(PATIENCE)
+            return await results
 
     assert [type(each) for each in play(main)] == [JobFailedError] * 2
     assert len(stuck.began) == 1
