@@ -475,7 +475,7 @@ def test_a_once_only_call_raises_at_its_timeout_although_its_thread_goes_on(stuc
         async with network.clusters("a", "b") as members:
             calls = [each.run_once("job", stuck, each, timeout=2) for each in members]
             results = asyncio.gather(*calls, return_exceptions=True)
-            while not any(job.runner for job in members[0].jobs()):
+            while not any(job.runners for job in members[0].jobs()):
                 await asyncio.sleep(0.1)
             await asyncio.sleep(0.5)  # so that the runner has started its thread
             # Block the loop, or the virtual timeout could pass before the real thread has begun.
