@@ -135,7 +135,7 @@ async def open_page(driver, cluster):
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_the_top_of_the_page_names_the_one_handler_that_fails(gossip_network, browser):  # noqa: F811
+async def test_the_top_of_the_page_names_the_one_handler_that_fails(gossip_network, browser):  # noqa: F811 - the imported fixture
     async def divide(number):
         return 1 / number
 
@@ -166,7 +166,7 @@ async def test_the_top_of_the_page_names_the_one_handler_that_fails(gossip_netwo
 @pytest.mark.sockets
 async def test_cards_appear_with_their_content_and_report_their_problems(
     gossip_network,
-    browser,  # noqa: F811
+    browser,  # noqa: F811 - the imported fixture
     monkeypatch,
 ):
     async def fail():
@@ -199,7 +199,7 @@ async def test_cards_appear_with_their_content_and_report_their_problems(
 @pytest.mark.sockets
 async def test_the_page_names_a_worker_for_as_long_as_it_gives_no_figures(
     gossip_network,
-    browser,  # noqa: F811
+    browser,  # noqa: F811 - the imported fixture
     monkeypatch,
 ):
     replies = {Identity("", MARKUP): b""}
@@ -221,7 +221,7 @@ async def test_the_page_names_a_worker_for_as_long_as_it_gives_no_figures(
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_a_name_with_nothing_but_refusals_stands_out(gossip_network, browser):  # noqa: F811
+async def test_a_name_with_nothing_but_refusals_stands_out(gossip_network, browser):  # noqa: F811 - the imported fixture
     async def answer(question):
         return b""
 

@@ -128,5 +128,6 @@ async def use_own_transport(opened: Transport[int]) -> None:
     async with open_member("a", transport=partial(open_counting, "a")) as on_own:
         assert_type(on_own.statistics().transport, int | EncryptedStatistics)
     assert_type(start_member("a", transport=partial(open_counting, "a")), BlockingCluster)
+    # Type checkers must reject an open transport, and an opener that needs arguments.
     start_member("a", transport=opened)  # type: ignore[arg-type]
     start_member("a", transport=open_counting)  # type: ignore[arg-type]
