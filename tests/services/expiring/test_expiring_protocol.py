@@ -359,3 +359,21 @@ def test_a_report_that_is_read_after_a_pause_blames_only_a_wrong_clock(ahead, is
     paused.wait(1.5 * SKEW)
     link.settle()
     assert link.receiver.is_skewed is is_skewed
+
+
+def test_an_early_mark_after_an_ordinary_one_proves_no_hand_over() -> None:
+    a, new = Peer(), newcomer()
+    link = Link(a, new)
+    link.compare()
+    link.sender.mark(1)
+    link.sender.offer()
+    link.sender.mark(2)
+    link.settle()
+    assert (link.sender.acked, link.sender.confirmed) == (1, 2)
+
+
+def test_an_acknowledgement_without_a_mark_confirms_nothing() -> None:
+    link = Link(Peer(), Peer("b"))
+    link.receiver.acknowledge(5)
+    link.settle()
+    assert (link.sender.acked, link.sender.confirmed) == (0, 0)

@@ -12,6 +12,7 @@ it is at work. ``docs/wire_services.rst`` has the format.
 from __future__ import annotations
 
 import math
+from collections import deque
 from enum import Enum, IntFlag, auto
 from struct import Struct
 from typing import TYPE_CHECKING, Final, Protocol
@@ -71,6 +72,17 @@ class ComparisonPhase(Enum):
     OUTDATED = auto()
     """Running, and another one is due afterwards."""
     DONE = auto()
+
+
+class Proof(Enum):
+    """What the acknowledgement of a mark proves. That is settled when the mark is sent."""
+
+    NOTHING = auto()
+    """The peer may lack a write from before the mark, so the mark is held back."""
+    NEW_WRITES = auto()
+    """It has the writes since it became known. That is enough for as long as it is behind."""
+    ALL_ROWS = auto()
+    """It has all rows from before the mark."""
 
 
 class Local(Protocol):
@@ -181,10 +193,8 @@ class _End(TopicChannel):
 class Sender(_End):
     """The end that has dialled.
 
-    A mark usually waits for the first comparison, because the peer may lack earlier rows until
-    then. That takes seconds with a *newcomer*, which fetches all keys. But a newcomer serves nobody
-    meanwhile, so it is enough that it has the new writes. It gets an *early* mark, which it
-    acknowledges at once.
+    The peer acknowledges each mark as soon as it reads it. So **a mark is queued only behind all
+    that it vouches for.** :meth:`_queue_mark` applies that rule, and nothing else sends a mark.
 
     Args:
         local: The local member.
@@ -210,8 +220,8 @@ class Sender(_End):
         self._unsent_rows: Iterator[bytes] = iter(())
         """The rest of the running comparison."""
         self._report_at_start = MemberReport.BEHIND
-        self._early_marks = 0
-        """The number of early marks that the peer has yet to acknowledge."""
+        self._awaited_proofs: deque[Proof] = deque()
+        """The proof of each mark that the peer has yet to acknowledge, oldest first."""
         self._held = HeldWrites()
         self.patience = Patience(local.running_time())
         if previous is not None:
@@ -246,15 +256,30 @@ class Sender(_End):
         self._latest_mark = number
         if self.confirmed < number:
             self.patience.expect(self._local.running_time())
-        if self._phase is ComparisonPhase.DONE:
-            self._send(MARK, number)
-        elif self.confirmed < number and self._may_mark_early():
-            self._early_marks += 1
-            self._send(MARK, number)
+        self._queue_mark()
+        self.wake()
 
-    def _may_mark_early(self) -> bool:
-        """Return whether the peer seems to be a newcomer, and has been sent each new write."""
-        return self.is_accepted and self._held.is_complete and MemberReport.BEHIND in self.report
+    def _queue_mark(self) -> None:
+        """Queue the latest mark, if its acknowledgement would prove something."""
+        number = self._latest_mark
+        proof = self._possible_proof()
+        if proof is Proof.NOTHING:
+            return
+        if proof is Proof.NEW_WRITES and number <= self.confirmed:
+            return  # only a flush needs this proof, and none waits for it
+        self._awaited_proofs.append(proof)
+        self.queue(MARK, number, int(self._local.wall_ms()))
+
+    def _possible_proof(self) -> Proof:
+        """Return what a mark would prove if it were queued now."""
+        if self._phase is ComparisonPhase.DONE:
+            return Proof.ALL_ROWS
+        # The first comparison takes seconds with a newcomer, which fetches all keys. But it serves
+        # nobody meanwhile, so it gets an *early* mark, provided that it was sent each new write.
+        seems_new = self.is_accepted and MemberReport.BEHIND in self.report
+        if seems_new and self._held.is_complete:
+            return Proof.NEW_WRITES
+        return Proof.NOTHING
 
     def on_record(self, kind: int, number: int, stamp: int, body: bytes) -> None:
         """Handle a message of the receiver."""
@@ -284,13 +309,13 @@ class Sender(_End):
             self.mark(self._latest_mark)
 
     def _on_acknowledged(self, number: int) -> None:
-        # Acknowledgements arrive in the order of the marks, and all early marks come first.
-        if self._early_marks:
-            self._early_marks -= 1
-            if MemberReport.BEHIND not in self.report:
-                return  # it may be serving already, so it has to complete the comparison
-        else:
+        if not self._awaited_proofs:  # no mark has asked for this, so it proves nothing
+            return
+        proof = self._awaited_proofs.popleft()  # acknowledgements arrive in the order of the marks
+        if proof is Proof.ALL_ROWS:
             self.acked = number
+        elif MemberReport.BEHIND not in self.report:
+            return  # it may be serving already, so it has to complete the comparison
         self.confirmed = number
         self._record_progress()
 
@@ -325,8 +350,6 @@ class Sender(_End):
         self._send(DONE, 0, bytes([self._report_at_start]))
         if self._phase is ComparisonPhase.RUNNING:  # after an offer, marks wait for the next one
             self._phase = ComparisonPhase.DONE
-            # No early mark may follow an ordinary one, or their acknowledgements would be confused.
-            self._held.give_up()
             self.mark(self._latest_mark)
 
 
