@@ -32,6 +32,7 @@ from trio_gossip_transports._encrypted.sealing.streams import (
     RECORD_BYTES_MAX,
     NewKeyringError,
     SealedStreamError,
+    StreamPhase,
     StreamSealer,
 )
 from trio_gossip_transports._keyring.key import Key
@@ -274,7 +275,8 @@ def native_streams(data):
         elif what == 2:  # content, in two chunks
             sealed = theirs.seal(b"\0", chunk)
             at = len(sealed) * (op >> 3) // 32
-            fine = us.error is None and not us.sealer.ended and not us.sealer._is_retired
+            takes_no_data = us.sealer.phase in (StreamPhase.ENDED, StreamPhase.AWAITING_PROOF)
+            fine = us.error is None and not takes_no_data
             content = us.feed(sealed[:at]) + us.feed(sealed[at:])
             if fine and us.error is None:
                 assert content in (chunk, b""), "decryption changed the content"
