@@ -18,6 +18,7 @@ from trio_gossip import (
     PeerUnreachableError,
     Transport,
 )
+from trio_gossip._runtime.rpc.client import IDLE_SECONDS
 from trio_gossip_transports import EncryptedTransport, Key, Keyring
 
 OLD, NEW, OTHER = (Key(bytes([number]) * 32) for number in (1, 2, 3))
@@ -292,8 +293,8 @@ async def test_an_autosaving_keyring_saves_a_rotation_started_by_a_peer(sealed, 
 # -- connections that were opened with the removed key ---------------------------------------------
 
 
-@pytest.mark.parametrize("leaked", [False, True])
-async def test_a_call_that_is_running_while_its_key_is_removed_gets_its_response(sealed, leaked):
+async def call_across_a_rotation(sealed, nursery, *, leaked):
+    """Return the response to a call that runs from before a rotation until after it."""
     a, b = await sealed.cluster("ab")
     started = trio.Event()
     removed = trio.Event()
@@ -309,9 +310,18 @@ async def test_a_call_that_is_running_while_its_key_is_removed_gets_its_response
         removed.set()
 
     b.answers("slow")(slow)
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(rotate_meanwhile)
-        assert await a.ask("b", "slow", b"", timeout=30) == b"done"
+    nursery.start_soon(rotate_meanwhile)
+    return await a.ask("b", "slow", b"", timeout=30)
+
+
+async def test_a_call_that_is_running_while_its_key_is_removed_gets_its_response(sealed, nursery):
+    assert await call_across_a_rotation(sealed, nursery, leaked=False) == b"done"
+
+
+async def test_a_call_that_is_running_while_its_key_is_removed_as_leaked_fails(sealed, nursery):
+    with pytest.raises(PeerUnreachableError) as caught:
+        await call_across_a_rotation(sealed, nursery, leaked=True)
+    assert caught.value.may_have_begun
 
 
 async def calling(sealed):
@@ -332,9 +342,56 @@ async def test_a_connection_outlives_a_removal_with_a_grace_period(sealed):
     assert await a.ask("b", "echo", b"") == b"echo"
 
 
-async def test_the_next_call_breaks_a_connection_of_a_leaked_key_and_a_retry_succeeds(sealed):
+async def test_the_next_call_after_the_removal_of_a_leaked_key_succeeds(sealed):
     a = await calling(sealed)
     await rotate(a, OLD, NEW, leaked=True)
-    with pytest.raises(PeerUnreachableError):
-        await a.ask("b", "echo", b"")
     assert await a.ask("b", "echo", b"") == b"echo"
+
+
+async def test_the_next_message_after_the_removal_of_a_leaked_key_arrives_once(sealed):
+    a, b = await sealed.cluster("ab")
+    received = sealed.listen([b], MessageReceived)
+    await a.send_reliable("b", b"before")
+    await rotate(a, OLD, NEW, leaked=True)
+    await a.send_reliable("b", b"after")
+    await until(lambda: len(received) >= 2)
+    assert [message.payload for message in received] == [b"before", b"after"]
+
+
+async def test_a_new_call_does_not_join_a_connection_that_is_dialling_with_the_old_key(
+    sealed, nursery
+):
+    a, b = await sealed.cluster("ab", OLD, NEW)
+    started = trio.Event()
+    removed = trio.Event()
+
+    async def slow(request):
+        if request.payload == b"second":
+            started.set()
+            await removed.wait()
+        return b"done"
+
+    async def remove_meanwhile():
+        await started.wait()
+        for ring in sealed.rings.values():
+            ring.remove(OLD, grace=0.0)
+        removed.set()
+
+    b.answers("slow")(slow)
+    sealed.network.set_faults(latency=0.1)
+    nursery.start_soon(a.ask, "b", "slow", b"first")
+    await trio.sleep(0.25)  # the connection is established, and its handshake is under way
+    for ring in sealed.rings.values():
+        ring.use(NEW)
+    nursery.start_soon(remove_meanwhile)
+    assert await a.ask("b", "slow", b"second") == b"done"
+
+
+async def test_a_connection_with_the_old_key_closes_before_its_idle_timeout(sealed):
+    a = await calling(sealed)
+    b = sealed.lives["b"].cluster
+    assert b.statistics().streams == 1
+    await soon(a.keys.install, NEW)
+    await soon(a.keys.use, NEW)
+    await trio.sleep(IDLE_SECONDS / 3)
+    assert b.statistics().streams == 0

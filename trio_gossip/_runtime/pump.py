@@ -284,6 +284,17 @@ class Pump:
         return True
 
 
+def primary_key_id(host: Host) -> bytes:
+    """Return the ID of the key with which a stream would be opened now, or nothing without keys.
+
+    A stream keeps its key, and breaks once that has been removed. So a connection whose work cannot
+    be repeated takes no new work after the primary key has changed. The keyring is asked, and not
+    the stream, because the connection may still be dialling.
+    """
+    keys = host.transport.keyring
+    return b"" if keys is None else keys.ids()[0]
+
+
 def describe_error(error: BaseException) -> str:
     """Return a short description of why a stream could not be opened, or broke."""
     return classify_dial_error(error).value.replace("_", " ")

@@ -1,7 +1,7 @@
 """Tests of encrypted streams over a transport: failed handshakes, truncation, plaintext peers."""
 
 import os
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 import pytest
 import trio
@@ -9,7 +9,7 @@ import trio.testing
 
 from tests.transports.encrypted_helpers import K1, K2, rotated, sealing
 from trio_gossip import DialFailure
-from trio_gossip.transport import DialError
+from trio_gossip.transport import DialError, classify_dial_error
 from trio_gossip_transports import Key, Keyring, MemoryNetwork
 from trio_gossip_transports._encrypted.sealing.streams import PREFACE_BYTES, StreamSealer
 from trio_gossip_transports._encrypted.stream import EncryptedStream
@@ -436,3 +436,129 @@ async def test_without_a_grace_period_a_member_that_missed_a_rotation_is_refused
         with pytest.raises(DialError, match="does not know our key"):
             await one.open_stream(other.local_address)
     assert away.list() == (Key(K1),)
+
+
+# -- streams whose key is revoked ------------------------------------------------------
+
+
+async def member_and_thief(network, ring, *, member_dials):
+    """Return the member's transport, its end of a stream, and the end that keeps the old key."""
+    member = sealing(network, "member", ring=ring)
+    thief = sealing(network, "thief")
+    opener, acceptor = (member, thief) if member_dials else (thief, member)
+    accepted = []
+
+    async def accept():
+        stream, _ = await acceptor.accept_stream()
+        assert await stream.receive_some() == b"before"
+        accepted.append(stream)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(accept)
+        dialled = await opener.open_stream(acceptor.local_address)
+        await dialled.send_all(b"before")
+    if member_dials:
+        return member, dialled, accepted[0]
+    return member, accepted[0], dialled
+
+
+def ring_with_grace():
+    return Keyring([K1], grace=100.0, clock=trio.current_time)
+
+
+async def revoke(ring, how):
+    rotated(ring, leaked=how == "leaked")
+    if how == "grace ended":
+        await trio.sleep(ring.grace)
+    elif how == "forgotten":
+        ring.forget(Key(K1).id)
+
+
+either_end = pytest.mark.parametrize("member_dials", [False, True])
+any_revocation = pytest.mark.parametrize("how", ["leaked", "grace ended", "forgotten"])
+
+
+@either_end
+@any_revocation
+async def test_nothing_is_sent_under_a_revoked_key(network, member_dials, how):
+    ring = ring_with_grace()
+    member, ours, theirs = await member_and_thief(network, ring, member_dials=member_dials)
+    await revoke(ring, how)
+    assert ours.send_nowait(b"secret") == b"secret"
+    with pytest.raises(trio.BrokenResourceError, match="key has been removed"):
+        await ours.send_all(b"secret")
+    with pytest.raises(trio.BrokenResourceError) as caught:
+        await theirs.receive_some()
+    assert classify_dial_error(caught.value) is DialFailure.RESET, "it must not look like a crash"
+    assert member.statistics().streams == {"has a stream whose key was removed": 1}
+
+
+@either_end
+@any_revocation
+@pytest.mark.parametrize("records", [1, 3], ids=["one record", "several"])
+async def test_nothing_is_received_under_a_revoked_key(network, member_dials, how, records):
+    ring = ring_with_grace()
+    _, ours, theirs = await member_and_thief(network, ring, member_dials=member_dials)
+    await revoke(ring, how)
+    for _ in range(records):
+        await theirs.send_all(b"planted")
+    await trio.sleep(1)
+    with pytest.raises(trio.BrokenResourceError, match="still uses a key that was removed"):
+        await ours.receive_some()
+
+
+@either_end
+async def test_a_stream_works_in_both_directions_during_the_grace_period(network, member_dials):
+    ring = ring_with_grace()
+    _, ours, theirs = await member_and_thief(network, ring, member_dials=member_dials)
+    rotated(ring)
+    await trio.sleep(ring.grace - 1)
+    for source, target in ((ours, theirs), (theirs, ours)):
+        await source.send_all(b"during")
+        assert await target.receive_some() == b"during"
+
+
+async def test_a_long_write_stops_where_its_key_is_revoked(network):
+    ring = ring_with_grace()
+    _, ours, theirs = await member_and_thief(network, ring, member_dials=True)
+    size = 20_000_000
+    received = 0
+
+    async def write():
+        with pytest.raises(trio.BrokenResourceError, match="key has been removed"):
+            await ours.send_all(bytes(size))
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(write)
+        await theirs.receive_some()
+        rotated(ring, leaked=True)
+        with suppress(trio.BrokenResourceError):
+            async for data in theirs:
+                received += len(data)
+    assert received < size / 2
+
+
+async def test_a_waiting_reader_learns_that_a_write_has_found_the_key_revoked(network):
+    ring = ring_with_grace()
+    _, ours, _ = await member_and_thief(network, ring, member_dials=True)
+
+    async def read():
+        with pytest.raises(trio.BrokenResourceError, match="key has been removed"):
+            await ours.receive_some()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(read)
+        await trio.testing.wait_all_tasks_blocked()
+        rotated(ring, leaked=True)
+        with pytest.raises(trio.BrokenResourceError):
+            await ours.send_all(b"secret")
+
+
+async def test_closing_an_idle_stream_with_a_revoked_key_looks_like_the_end_of_a_process(network):
+    ring = ring_with_grace()
+    _, ours, theirs = await member_and_thief(network, ring, member_dials=True)
+    rotated(ring, leaked=True)
+    await ours.aclose()
+    with pytest.raises(trio.BrokenResourceError) as caught:
+        await theirs.receive_some()
+    assert classify_dial_error(caught.value) is DialFailure.ENDED

@@ -6,6 +6,7 @@ transport, and handles the rollout modes, fetching keys after a missed rotation,
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import TYPE_CHECKING, Final, Literal
 
 import attrs
@@ -63,6 +64,9 @@ _NO_DROPS: Final = frozenset(
     | {"senders_forgotten", "newcomers_forgotten", "receivers_forgotten"}
 )
 """Sealer counters that record handshakes and sessions rather than dropped datagrams."""
+
+_REVOKED: Final = "has a stream whose key was removed"
+"""The reason under which a stream is counted if this member has refused to send on it."""
 
 _log = get_logger("trio_gossip_transports.encrypted")
 
@@ -160,7 +164,7 @@ class EncryptedTransport(TransportWrapper[EncryptedStatistics]):
             raise ValueError(
                 f"a packet limit of {inner.packet_limit} leaves no room for encryption"
             )
-        self._stream_counts: dict[str, int] = {}
+        self._stream_counts = Counter[str]()
         self._throttle = LogThrottle(LOG_INTERVAL_SECONDS)
 
     @property
@@ -299,8 +303,14 @@ class EncryptedTransport(TransportWrapper[EncryptedStatistics]):
 
     def _wrap_stream(self, inner: Stream, peer: str, *, accepted: bool) -> EncryptedStream:
         def on_error(error: SealedStreamError) -> None:
-            self._stream_counts[error.reason] = self._stream_counts.get(error.reason, 0) + 1
+            self._stream_counts[error.reason] += 1
             self._log_throttled(peer, str(error), trio.current_time())
+
+        def on_revoked() -> None:
+            # No warning: this happens to members too, which then connect with the new key.
+            self._stream_counts[_REVOKED] += 1
+            if self._throttle.admits(_REVOKED, trio.current_time()):
+                _log.info("closed a stream with %s, because its key has been removed", peer)
 
         def accepts_plain() -> bool:
             return accepted and self.accept_plain
@@ -312,7 +322,9 @@ class EncryptedTransport(TransportWrapper[EncryptedStatistics]):
             sealer = MemberlistStreamSealer(
                 self._keyring, self._label, accepted=accepted, accepts_plain=accepts_plain()
             )
-        return EncryptedStream(inner, sealer, accepts_plain=accepts_plain, on_error=on_error)
+        return EncryptedStream(
+            inner, sealer, accepts_plain=accepts_plain, on_error=on_error, on_revoked=on_revoked
+        )
 
     # -- logging and statistics ---------------------------------------------------------
 

@@ -37,7 +37,7 @@ class KeyringStore:
 
     def ids(self) -> tuple[bytes, ...]:
         """Return the IDs of all keys, primary first."""
-        return tuple(key.id for key in self._ring.keys)
+        return self._keyring.snapshot.ids  # each call of a peer asks for them, so this is kept fast
 
     def secrets(self) -> tuple[bytes, ...]:
         """Return the secrets of all keys, primary first. Serf's key protocol exchanges them."""

@@ -86,6 +86,9 @@ class MemberlistStreamSealer:
     is_fresh: Final = False
     """Always False: this class detects unencrypted peers itself, because a label may come first."""
 
+    is_revoked: Final = False
+    """Always False: the stream has no key of its own. Each frame uses the current keys."""
+
     chunk_bytes: Final = FRAME_BYTES_MAX
     """Preferred size for one :meth:`seal` call. memberlist does not read a second frame."""
 
