@@ -1,12 +1,13 @@
 """Load balancing: ``ask_any`` avoids members that fail, leave or drop their tag."""
 
 from collections import Counter
+from contextlib import suppress
 from functools import partial
 
 import pytest
 import trio
 
-from trio_gossip import AnswerError
+from trio_gossip import AnswerError, CallTimeoutError
 from trio_gossip._runtime.rpc.outliers import AVOID_SECONDS_MAX, Outliers
 
 WORKER = {"role": "worker"}
@@ -109,3 +110,43 @@ async def test_no_waiting_call_starts_at_a_member_that_has_withdrawn(gossip_netw
             else:
                 b.update_tags({"role": None})
         assert (len(at_a), len(at_b)) == (5, 1)
+
+
+async def count_slow_calls(caller, count, *, pause=0.0, **options):
+    """Make one call after the other, and return how many of them got no prompt response."""
+    slow = 0
+    for _ in range(count):
+        began = trio.current_time()
+        with suppress(CallTimeoutError):
+            await caller.ask_any(WORKER, "work", **options)
+        slow += trio.current_time() - began > 0.5
+        await trio.sleep(pause)
+    return slow
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("options", [{}, {"wait": True}, {"timeout": 1}], ids=str)
+async def test_a_live_member_with_a_blocked_port_is_avoided_until_it_opens(gossip_network, options):
+    async with gossip_network.clusters(*"abc", tags=WORKER) as (a, b, c):
+        serve(a, seconds=0.0)
+        serve(b, seconds=0.0)
+        at_c = serve(c, seconds=0.0)
+        with gossip_network.firewall(datagrams=True, target="c"):
+            assert await count_slow_calls(a, 30, **options) == 3
+            assert a.member("c").state == "alive"
+        await trio.sleep(AVOID_SECONDS_MAX)
+        at_c.clear()
+        assert await count_slow_calls(a, 30, **options) == 0
+        assert len(at_c) == 10
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("options", [{}, {"timeout": 1}], ids=str)
+async def test_a_blocked_member_waits_for_its_turn_if_calls_outlast_its_penalty(
+    gossip_network, options
+):
+    async with gossip_network.clusters(*"abcde", tags=WORKER) as members:
+        for each in members:
+            serve(each, seconds=0.0)
+        gossip_network.firewall(datagrams=True, target="c")
+        assert await count_slow_calls(members[0], 12, pause=11, **options) <= 3

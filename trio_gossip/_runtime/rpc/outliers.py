@@ -1,8 +1,9 @@
 """Outlier detection for ``ask_any``, modelled on Envoy's ejection after consecutive errors.
 
-A member whose handler raises immediately never has an open call, so least-request balancing would
-send it nearly all calls. After a few consecutive errors the member is avoided, and tried again
-later.
+A member whose handler raises immediately, or to which no connection can be opened, has no open call
+when the next one starts. Least-request balancing would send it nearly all calls. After a few
+consecutive errors the member is avoided, and tried again later. While it is not avoided, it waits
+for its turn like any other member.
 """
 
 from __future__ import annotations
@@ -12,8 +13,8 @@ from typing import Final, NamedTuple
 from trio_gossip._util.lru import LRUDict
 
 ERRORS_TOLERATED: Final = 2
-"""Number of consecutive errors or timeouts of a member's handler that ``ask_any`` tolerates before
-it avoids that member.
+"""Number of consecutive errors, timeouts or failed connections that ``ask_any`` tolerates in calls
+of one handler before it avoids that member.
 """
 
 AVOID_SECONDS: Final = 1.0
@@ -25,7 +26,9 @@ AVOID_SECONDS_MAX: Final = 30.0
 """Maximum seconds for which ``ask_any`` avoids a failing member before trying it again."""
 
 OUTLIERS_MAX: Final = 1024
-"""Maximum number of (member, handler) pairs whose errors are remembered. The oldest is dropped."""
+"""Maximum number of (member, handler) pairs whose errors are remembered, and of members whose last
+turn is. The oldest is dropped.
+"""
 
 
 class _Penalty(NamedTuple):
@@ -36,11 +39,21 @@ class _Penalty(NamedTuple):
 
 
 class Outliers:
-    """The consecutive errors of each handler at each member. It reads no clock."""
+    """Each member's last turn, and the consecutive errors of its handlers. It reads no clock."""
 
     def __init__(self) -> None:
         self._failing: LRUDict[tuple[str, str], _Penalty] = LRUDict()
         """The penalties, by member and handler name."""
+        self._turns: LRUDict[str, int] = LRUDict()
+        """The serial number of the last call for which each member was chosen."""
+
+    def last_turn(self, member: str) -> int:
+        """Return the serial number of the last call for which a member was chosen, or 0."""
+        return self._turns.get(member, 0)
+
+    def record_turn(self, member: str, serial: int) -> None:
+        """Record that a member was chosen for the call with this serial number."""
+        self._turns.put(member, serial, OUTLIERS_MAX)
 
     def is_avoided(self, member: str, handler: str, now: float) -> bool:
         """Return whether calls of a handler should go to other members for now."""
