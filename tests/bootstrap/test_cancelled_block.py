@@ -1,9 +1,14 @@
 """A cancelled block of ``open_member`` is a leave on trio, and one that raises is a failure."""
 
+from contextlib import asynccontextmanager, suppress
+
 import pytest
 import trio
 
-from trio_gossip import MemberFailed, MemberLeft, open_member
+from trio_gossip import Config, GossipError, MemberFailed, MemberLeft, open_cluster, open_member
+from trio_gossip._bootstrap.security import Security
+from trio_gossip.transport import TransportWrapper
+from trio_gossip_transports import MemoryNetwork
 
 HERE = "127.0.0.1:0"
 
@@ -114,3 +119,119 @@ async def test_an_interrupted_block_ends_if_its_leave_raises_an_error_after_the_
 
     with pytest.RaisesGroup(KeyboardInterrupt, LookupError, flatten_subgroups=True):
         await run()
+
+
+class Fragile(TransportWrapper):
+    """A transport that fails when it is told to."""
+
+    def __init__(self):
+        super().__init__(MemoryNetwork().transport("10.0.0.1"))
+        self._accepting = trio.CancelScope()
+        self.is_closed = False
+
+    async def open(self):
+        return self
+
+    def fail(self):
+        self._accepting.cancel()
+
+    async def accept_stream(self):
+        if not self._accepting.cancel_called:
+            with trio.CancelScope() as self._accepting:
+                return await super().accept_stream()
+        raise OSError("the broker has gone")
+
+    async def aclose(self):
+        self.is_closed = True
+        await super().aclose()
+
+
+async def cancel_during_a_call(block, during_drain):
+    """Cancel a member's block while its handler runs, and return whether the scope caught that."""
+    has_begun = trio.Event()
+
+    async def work(_):
+        has_begun.set()
+        await trio.sleep(1)
+        during_drain()
+        await trio.sleep(1)
+
+    async def ask(member):
+        with suppress(GossipError):
+            await member.ask("a", "work")
+
+    async with trio.open_nursery() as nursery:
+        with trio.CancelScope() as scope:
+            async with block as member:
+                member.answers("work")(work)
+                nursery.start_soon(ask, member)
+                await has_begun.wait()
+                await cancel_while_waiting(scope)
+    return scope.cancelled_caught
+
+
+async def test_a_crash_during_the_drain_of_a_cancelled_block_is_raised():
+    transport = Fragile()
+    block = open_member("a", transport=transport.open)
+    with pytest.RaisesGroup(pytest.RaisesExc(OSError, match="broker"), flatten_subgroups=True):
+        await cancel_during_a_call(block, transport.fail)
+    assert transport.is_closed
+
+
+async def test_a_cancelled_block_without_a_crash_ends_quietly(caplog):
+    transport = Fragile()
+    assert await cancel_during_a_call(open_member("a", transport=transport.open), lambda: None)
+    assert transport.is_closed
+    assert "crashed" not in caplog.text
+
+
+async def test_a_crash_is_logged_if_the_program_closes_the_transport_in_a_cancelled_scope(caplog):
+    transport = Fragile()
+
+    @asynccontextmanager
+    async def block():
+        async with transport, open_cluster(Config(name="a"), transport) as member:
+            yield member
+
+    assert await cancel_during_a_call(block(), transport.fail)
+    assert "OSError: the broker has gone" in caplog.text
+
+
+async def test_a_crash_without_a_cancellation_is_raised_and_not_logged(caplog):
+    transport = Fragile()
+
+    async def run():
+        async with open_member("a", transport=transport.open):
+            transport.fail()
+            await trio.sleep_forever()
+
+    with pytest.raises(OSError, match="broker"):
+        await run()
+    assert "crashed" not in caplog.text
+
+
+@pytest.mark.parametrize("error", [LookupError, SystemExit, KeyboardInterrupt])
+async def test_the_error_of_a_cancelled_block_reaches_the_program(error):
+    async def run():
+        with trio.CancelScope() as scope:
+            async with open_member("a", transport=Fragile().open):
+                scope.cancel()
+                raise error
+
+    with pytest.raises(error):
+        await run()
+
+
+async def test_an_error_of_a_cancelled_start_reaches_the_program(monkeypatch):
+    transport = Fragile()
+    scope = trio.CancelScope()
+
+    def wrap(*_):
+        scope.cancel()
+        raise LookupError
+
+    monkeypatch.setattr(Security, "wrap", wrap)
+    with pytest.raises(LookupError), scope:
+        async with open_member("a", transport=transport.open):
+            pass
+    assert transport.is_closed

@@ -4,7 +4,7 @@
 
 from __future__ import annotations
 
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -106,7 +106,8 @@ async def assemble(plan: MemberPlan, stop: StopRequest | None = None) -> AsyncGe
             locations = stack.enter_context(open_locations(plan.control, config.name))
             make_control = partial(Control, locations)
 
-        async with await _secure(await _open_bare(plan, ports), security) as transport:
+        transport = await _secure(await _open_bare(plan, ports), security)
+        async with _closing(transport):
             bound = transport.local_address
             if plan.advertise is not None:
                 address = parse_address(str(plan.advertise), default_port=bound.port)
@@ -127,6 +128,20 @@ async def assemble(plan: MemberPlan, stop: StopRequest | None = None) -> AsyncGe
             yield Assembly(member, control, about)
 
 
+@asynccontextmanager
+async def _closing(transport: Transport) -> AsyncGenerator[None]:
+    """Close a transport after a block, without letting a cancellation replace the block's error."""
+    try:
+        yield
+    except BaseException:
+        # In a cancelled scope, `aclose` closes the transport and raises Cancelled, which that scope
+        # would swallow. The cancellation is not lost: the next checkpoint raises it again.
+        with suppress(trio.Cancelled):
+            await transport.aclose()
+        raise
+    await transport.aclose()
+
+
 async def _open_bare(plan: MemberPlan, ports: Sequence[int]) -> Transport:
     """Open the transport below the encryption: the program's own, or else sockets."""
     if plan.open_transport is not None:
@@ -140,5 +155,6 @@ async def _secure(bare: Transport, security: Security) -> Transport:
     try:
         return security.wrap(bare)
     except BaseException:
-        await trio.aclose_forcefully(bare)
+        with trio.CancelScope(shield=True):  # or a cancellation would replace the error
+            await trio.aclose_forcefully(bare)
         raise
