@@ -47,3 +47,7 @@ class TokenBucket:
             return False
         self._tokens -= min(tokens, self._burst)
         return True
+
+    def charge(self, tokens: float) -> None:
+        """Take tokens for events that have already happened. A debt delays the next events."""
+        self._tokens -= tokens

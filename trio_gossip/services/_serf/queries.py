@@ -87,6 +87,8 @@ class Ask:
     Attributes:
         members: The names of the members that should respond.
         heard: Called with a member's name and its response, or with None for its ack.
+        sent: Called with the number of queries that were sent. A long list of members needs
+            several.
     """
 
     name: str
@@ -94,6 +96,7 @@ class Ask:
     members: tuple[str, ...]
     seconds: float
     heard: Callable[[str, bytes | None], None]
+    sent: Callable[[int], None] = lambda _count: None
 
 
 @attrs.frozen
@@ -175,6 +178,7 @@ class Queries:
         queries = self._split(command, command.members)
         if len(self._pending) + len(queries) > QUERIES_MAX:
             raise LocalProtocolError(f"{QUERIES_MAX} queries are already pending")
+        command.sent(len(queries))
         for make in queries:
             query = make(self._clock.tick())
             # This member handles its own query below, and ignores the copies that gossip returns.
