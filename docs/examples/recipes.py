@@ -37,8 +37,6 @@ def report_late(cluster, late, what):
 
 IDLE_SECONDS = 1800
 SESSION_SECRET = os.environ.get("SESSION_SECRET", "")  # the same on all workers
-if not SESSION_SECRET:
-    logger.warning("SESSION_SECRET is not set, so anybody can fill the maps with logouts")
 
 
 async def log_in(cluster, user):
@@ -84,6 +82,8 @@ def idle_seconds_at_login(session_id):
 
 
 def sign(text):
+    if not SESSION_SECRET:  # with an empty key, any client could sign ids and fill the maps
+        raise RuntimeError("SESSION_SECRET is not set: give all workers the same random text")
     signature = hmac.digest(SESSION_SECRET.encode(), text.encode(), "sha256")
     return f"{text}.{signature[:16].hex()}"
 

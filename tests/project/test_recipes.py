@@ -1,6 +1,8 @@
 """The recipes of "Coming from Redis", and what the page says a deploy and a crash do to them."""
 
 import asyncio
+import hmac
+import runpy
 from contextlib import suppress
 from datetime import timedelta
 from unittest.mock import Mock
@@ -15,6 +17,11 @@ from trio_gossip.testing import AsyncioNetwork
 
 NAMES = ("a", "b", "c")
 STOPS = pytest.mark.parametrize("stop", ["terminate", "crash"])
+
+
+@pytest.fixture(autouse=True)
+def session_secret(monkeypatch):
+    monkeypatch.setattr(recipes, "SESSION_SECRET", "ours")
 
 
 def play(serve, test):
@@ -164,6 +171,28 @@ async def test_made_up_session_ids_take_no_room(gossip_network, monkeypatch):
             await recipes.log_out(a, session_id)
             assert recipes.get_user(a, session_id) is None
         assert a._expiring_usage() == ([], 0)
+
+
+@pytest.mark.parametrize("variables", [{}, {"SESSION_SECRET": ""}])
+async def test_sessions_raise_without_a_secret_and_the_other_recipes_work(
+    gossip_network, monkeypatch, variables
+):
+    monkeypatch.delenv("SESSION_SECRET", raising=False)
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+    loaded = runpy.run_path(recipes.__file__)
+    made_up = "1800.id." + hmac.digest(b"", b"1800.id", "sha256")[:16].hex()
+    async with gossip_network.cluster("a") as a:
+        with pytest.raises(RuntimeError, match="SESSION_SECRET"):
+            await loaded["log_in"](a, "ann")
+        with pytest.raises(RuntimeError, match="SESSION_SECRET"):
+            await loaded["log_out"](a, made_up)
+        with pytest.raises(RuntimeError, match="SESSION_SECRET"):
+            loaded["get_user"](a, made_up)
+        _, used = a._expiring_usage()
+        assert used == 0
+        await loaded["revoke"](a, "stolen")
+        assert loaded["is_revoked"](a, "stolen")
 
 
 async def test_a_logout_counts_on_a_worker_that_lacks_the_session(gossip_network):

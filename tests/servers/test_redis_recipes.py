@@ -94,7 +94,8 @@ def test_tokens_sessions_and_a_rate_limit_survive_a_reload_and_a_kill(tmp_path):
         terminal.save("app.py", APP)
         terminal.save("recipes.py", (ROOT / "docs/examples/recipes.py").read_text())
         options = "--workers 3 --no-access-log --timeout-worker-healthcheck 60"
-        server, site = terminal.start(f"uvicorn app:app {options}"), Site(terminal)
+        server = terminal.start(f"SESSION_SECRET=ours uvicorn app:app {options}")
+        site = Site(terminal)
         site.wait_workers()
 
         site.get("do/revoke/stolen")
