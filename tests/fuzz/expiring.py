@@ -1,7 +1,7 @@
 """Fuzz target for both ends of a connection that carries expiring keys."""
 
 from tests.fuzz.steps import read_steps, step, timed
-from tests.services.expiring.test_expiring_protocol import Link, Peer
+from tests.services.expiring.peers import Link, Peer
 from trio_gossip.codec import DecodeError
 from trio_gossip.services._expiring.channels import COMPARE, OFFER, WRITES
 from trio_gossip.services._expiring.replica import BUCKETS

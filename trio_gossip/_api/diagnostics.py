@@ -161,8 +161,8 @@ class DiagnosticsMixin:
 
         Returns:
             A pair of ``"refused"``, ``"cut off"``, ``"hard to reach"``, ``"not saving"``,
-            ``"refusing"``, ``"alone"``, ``"skipping"``, ``"wrong clock"``, ``"no room"`` or
-            ``"slow"``, and a sentence of advice. See :ref:`kinds-of-trouble`.
+            ``"refusing"``, ``"alone"``, ``"skipping"``, ``"wrong clock"``, ``"no room"``,
+            ``"overloaded"`` or ``"slow"``, and a sentence of advice. See :ref:`kinds-of-trouble`.
         """
         for kind, advice in self._troubles().items():
             if advice:
@@ -212,6 +212,7 @@ class DiagnosticsMixin:
             "skipping": self._describe_skipped(),
             "wrong clock": self._describe_clocks(),
             "no room": driver.expiring.describe_shortage(),
+            "overloaded": driver.expiring.describe_overload(),
             "slow": slow,
         }
 

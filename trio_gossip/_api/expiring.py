@@ -168,7 +168,8 @@ class ExpiringMap(ExpiringView[StateChanges]):
         A member without peers waits for its store, if it has one.
 
         Args:
-            timeout: The seconds after which to stop waiting. The writes are still sent.
+            timeout: The seconds after which to stop waiting. The writes are still sent. It applies
+                to this call alone, so flush once for each request, after its last write.
 
         Returns:
             The names of the live members that have not confirmed the writes, sorted. They get the

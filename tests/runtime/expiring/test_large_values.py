@@ -105,7 +105,7 @@ async def test_an_older_member_that_joins_later_gets_a_warning_while_a_large_val
 
 @pytest.mark.parametrize("count", [5, pytest.param(20, marks=pytest.mark.long)])
 async def test_a_flush_waits_for_a_peer_that_receives_a_burst_slowly(gossip_network, count):
-    """The smaller burst waits in the connection. The larger one closes it, and is compared."""
+    """The larger burst is more than a connection may queue."""
     async with gossip_network.clusters("a", "b", floor_stalled=5) as (a, b):
         keys(a).set("first", b"")
         await keys(a).flush()

@@ -1,4 +1,4 @@
-"""Versions 0.6 and 0.7 keep working beside expiring maps, and 0.6 opens their store."""
+"""Versions 0.6 to 0.8 keep working beside expiring maps, and 0.6 opens their store."""
 
 import os
 import subprocess
@@ -6,10 +6,11 @@ import sys
 from contextlib import contextmanager
 
 import pytest
+import trio
 
 from tests.project.mixed import HOST, PATIENCE, unpack
 from tests.project.test_state_of_old_builds import old_member
-from trio_gossip import LocalProtocolError, start_member
+from trio_gossip import LocalProtocolError, open_member, start_member
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
@@ -109,8 +110,12 @@ def test_the_keys_in_a_store_outlast_a_rollback(code, tmp_path):
         assert [each.key for each in revoked(member).items()] == ["kept"]
 
 
-@contextmanager
 def holder_of_0_7(code, name, *seeds):
+    return holder("0.7", code, name, *seeds)
+
+
+@contextmanager
+def holder(release, code, name, *seeds):
     """Run a member until the block ends, when it leaves. Yield its address and a way to ask it."""
     env = os.environ | {"PYTHONPATH": f"{code}{os.pathsep}{code / 'transports'}"}
     command = [sys.executable, "-P", "-c", HOLDER, name, f"{HOST}:0", *seeds]
@@ -123,7 +128,7 @@ def holder_of_0_7(code, name, *seeds):
 
         try:
             version, address = process.stdout.readline().split()
-            assert version.startswith("0.7")
+            assert version.startswith(release)
             yield address, ask
             process.stdin.close()
             assert process.wait(PATIENCE) == 0
@@ -191,3 +196,22 @@ def test_a_large_value_in_a_store_outlasts_a_rollback_unless_its_key_is_written(
         member.within(PATIENCE).wait_ready()
         assert [each.key for each in revoked(member).items()] == ["kept", "small"]
         assert revoked(member).get("kept") == LARGE
+
+
+def test_version_0_8_gets_the_newest_values_of_a_backlog(tmp_path):
+    async def rewrite(address, ask_old):
+        async with open_member("new", f"{HOST}:0", join=[address], leave_linger=0) as new:
+            await new.wait_ready()
+            keys = new.expiring("revoked", ttl=3600)
+            assert await keys.flush() == ()
+            for number in range(40):  # without a checkpoint, so that no link keeps up
+                keys.set(f"large-{number % 2}", LARGE)
+                keys.set_text("counter", str(number))
+            keys.delete("first")
+            assert await keys.flush(PATIENCE) == ()
+            assert (ask_old("get counter"), ask_old("get first")) == ("39", "None")
+            assert new.statistics().engine.counters["expiring_write_superseded"] > 0
+
+    with holder("0.8", unpack("eeae6e2", tmp_path), "old") as (address, ask_old):
+        ask_old("flush first")
+        trio.run(rewrite, address, ask_old)

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import math
-from contextlib import nullcontext
 
 import pytest
 
+from tests.services.expiring.peers import LIMITS, SKEW, TTL, Link, Peer, newcomer
 from trio_gossip import LocalProtocolError
 from trio_gossip.codec import DecodeError
 from trio_gossip.services._expiring import channels
@@ -19,71 +19,9 @@ from trio_gossip.services._expiring.channels import (
 )
 from trio_gossip.services._expiring.intake import COMPARE_SECONDS, Intake
 from trio_gossip.services._expiring.patience import PeerStanding
-from trio_gossip.services._expiring.replica import EXPIRED_MAX, Replica, Usage
-from trio_gossip.services._expiring.room import Limits
-from trio_gossip.services._expiring.rows import deadline_of, encode_row, value_of
+from trio_gossip.services._expiring.replica import EXPIRED_MAX, Usage
+from trio_gossip.services._expiring.rows import deadline_of, encode_row
 from trio_gossip.services._topics.wire import pack_batch
-
-TTL, SKEW = 600, 60
-LIMITS = Limits(records=131_072, bytes=128 * 1024 * 1024)
-
-
-class Peer:
-    """A member with one map, whose clock is ``now`` seconds past a fixed date."""
-
-    def __init__(self, name: str = "a", now: float = 0.0, **limits: int) -> None:
-        self.name, self.now, self.says = name, now, MemberReport(0)
-        self.counted: list[str] = []
-        room = LIMITS._replace(**limits)
-        self.replica = Replica(name, 1000 * SKEW, room, nullcontext(), self.counted.append)
-
-    def wall_ms(self) -> float:
-        return 1000 * (1.7e9 + self.now)
-
-    def running_time(self) -> float:
-        return self.now
-
-    def report(self) -> MemberReport:
-        return self.says
-
-    def push(self) -> None:
-        self.replica.take_changes()
-
-    advance = push
-
-    def set(self, key: object, value: bytes | None = b"v", ttl: float = TTL) -> bytes:
-        self.replica.write(f"m\0{key}", value, ttl, TTL, self.wall_ms())
-        return self.replica.rows[f"m\0{key}"]
-
-    def get(self, key: str) -> bytes | None:
-        return value_of(self.replica.rows.get(f"m\0{key}"), self.wall_ms())
-
-    def merge(self, *rows: bytes) -> list[bytes]:
-        return self.replica.merge_untrusted(rows, self.wall_ms())
-
-    def wait(self, seconds: float) -> None:
-        self.now += seconds
-        self.replica.collect(self.wall_ms())
-
-
-class Link:
-    """A connection that carries the keys of ``source`` to ``target``."""
-
-    def __init__(self, source: Peer, target: Peer) -> None:
-        self.sender, self.receiver = Sender(source, target.name), Receiver(target, source.name)
-        self.receiver.acknowledge()
-
-    def step(self) -> None:
-        self.sender.receive_data(self.receiver.data_to_send())
-        self.receiver.receive_data(self.sender.data_to_send())
-
-    def settle(self) -> None:
-        while self.sender.has_data or self.receiver.has_data:
-            self.step()
-
-    def compare(self) -> None:
-        self.receiver.compare()
-        self.settle()
 
 
 def test_a_key_is_gone_at_its_deadline_and_freed_after_the_ttl_of_its_map() -> None:
@@ -283,12 +221,6 @@ def test_a_key_is_listed_again_as_soon_as_a_fast_clock_is_corrected() -> None:
     a.wait(10)
     a.now = 0
     assert a.replica.rows_to_list("m", a.wall_ms()) == {"m\0k": row}
-
-
-def newcomer() -> Peer:
-    peer = Peer("new")
-    peer.says = MemberReport.BEHIND
-    return peer
 
 
 def test_a_newcomer_confirms_a_write_from_before_it_accepted_without_a_comparison() -> None:

@@ -76,6 +76,7 @@ class ExpiringMaps:
         self.push = mesh.push
         self.wrong_clocks = mesh.wrong_clocks
         self.describe_shortage = mesh.describe_shortage
+        self.describe_overload = mesh.describe_overload
         self._readiness = readiness
         readiness.listeners.append(mesh.wake)
         drain = DrainExpiring(host, mesh, readiness)

@@ -28,12 +28,13 @@ from trio_gossip.codec._services import (
     supports,
 )
 from trio_gossip.engine.outputs import Remark
-from trio_gossip.services._expiring.channels import MemberReport, Receiver, Sender, take_batch
+from trio_gossip.services._expiring.channels import MemberReport, Receiver, Sender, send_writes
 from trio_gossip.services._expiring.intake import Intake
 from trio_gossip.services._expiring.patience import PeerStanding
 from trio_gossip.services._expiring.replica import Changed, Replica
 from trio_gossip.services._expiring.room import Limits
 from trio_gossip.services._state.catch_up import PATIENCE_SECONDS, STALL_SECONDS
+from trio_gossip.services._state.lineage import list_keys
 from trio_gossip.services._state.store import ignore
 
 if TYPE_CHECKING:
@@ -157,6 +158,17 @@ class Mesh(Feature):
             f" ({limits.bytes}), to the same values on all members"
         )
 
+    def describe_overload(self) -> str:
+        """Return the advice for writes that keep outrunning a link, or an empty string."""
+        peers = sorted(name for name, sender in self.senders.items() if sender.is_overloaded)
+        if not peers:
+            return ""
+        return (
+            f"this member writes expiring keys faster than they reach {list_keys(peers)}, so every"
+            " write and flush is late; write less often or smaller values, or check the link and"
+            " the CPU load there"
+        )
+
     def without_large_values(self) -> list[str]:
         """Return the active peers that are not known to accept values of more than 64 KiB.
 
@@ -171,10 +183,7 @@ class Mesh(Feature):
         written, changed = self.replica.take_changes()
         if written:
             self.start()
-            rows = iter(written.values())
-            while batch := take_batch(rows):
-                for sender in self.senders.values():
-                    sender.push(batch)
+            send_writes(written.values(), self.senders.values())
         self._changed(changed)
         if self.replica.due_ms < self._planned_expiry_ms:
             self._sleep.cancel()
@@ -230,6 +239,8 @@ class Mesh(Feature):
             self._check_peers()
             if shortage := self.describe_shortage():
                 host.remark(Remark("expiring room", shortage))
+            if overload := self.describe_overload():
+                host.remark(Remark("expiring overload", overload))
             self._skip_stalled()
             self._planned_expiry_ms = replica.due_ms
             until_expiry = (self._planned_expiry_ms - self.wall_ms()) / 1000

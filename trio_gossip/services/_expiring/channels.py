@@ -7,6 +7,9 @@ so a broken connection needs no log of missed writes.
 To learn that its writes have arrived, the sender sends a numbered *mark* after them, which the
 receiver acknowledges. A mark may have to wait behind megabytes, so the receiver says meanwhile that
 it is at work. ``docs/wire_services.rst`` has the format.
+
+Writes may outrun the link. They then wait in a *backlog*, which keeps each key once, and they leave
+half of the link to a running comparison. So neither a mark nor a comparison waits without end.
 """
 
 from __future__ import annotations
@@ -18,13 +21,14 @@ from struct import Struct
 from typing import TYPE_CHECKING, Final, Protocol
 
 from trio_gossip.codec import DecodeError
+from trio_gossip.services._expiring.backlog import Backlog, Lag
 from trio_gossip.services._expiring.patience import Patience
 from trio_gossip.services._expiring.replica import BUCKETS
-from trio_gossip.services._expiring.rows import writer_of
+from trio_gossip.services._expiring.rows import slot_of, writer_of
 from trio_gossip.services._topics.wire import BATCH_BYTES, TopicChannel, pack_batch, unpack_batch
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Collection, Iterable, Iterator
 
     from trio_gossip.services._expiring.replica import Replica
 
@@ -47,6 +51,11 @@ keep a flush from skipping it, and a leaving peer from giving up its hand-over.
 HELD_WRITES_BYTES_MAX: Final = 4 * 1024 * 1024
 """Maximum bytes of writes to expiring maps that are held for a peer that has not accepted its
 connection yet. Beyond it, the peer gets them in its first comparison, and a flush waits for that.
+"""
+
+QUEUED_BYTES_MAX: Final = 2 * BATCH_BYTES
+"""Unsent bytes for a peer at which further writes to expiring maps wait in a backlog. The peer gets
+only the newest value of each key that waits there (``expiring_write_superseded``).
 """
 
 _SUMS: Final = Struct(f">{BUCKETS}Q")
@@ -119,6 +128,20 @@ def take_batch(rows: Iterator[bytes]) -> bytes:
         batch.append(row)
         size += len(row)
     return pack_batch(batch) if batch else b""
+
+
+def send_writes(rows: Iterable[bytes], senders: Collection[Sender]) -> None:
+    """Send local writes to all peers, which share the memory of each batch and of its slots."""
+    unsent_rows = iter(rows)
+    while batch := take_batch(unsent_rows):
+        slots: list[str] | None = None
+        for sender in senders:
+            if sender.has_room():
+                sender.push(batch)
+                continue
+            if slots is None:
+                slots = [slot_of(row) for row in unpack_batch(batch)]
+            sender.defer(slots, len(batch))
 
 
 class HeldWrites:
@@ -213,6 +236,8 @@ class Sender(_End):
         self.acked = -1
         self.confirmed = -1
         self._latest_mark = 0
+        self._cleared_mark = 0
+        """The highest mark that :meth:`_queue_mark` has seen with all its writes queued."""
         self._phase = ComparisonPhase.DUE
         """The phase of the first comparison, or of the one that :meth:`offer` has asked for. Marks
         are held back until it is done, because the peer may lack earlier rows until then.
@@ -223,6 +248,16 @@ class Sender(_End):
         self._awaited_proofs: deque[Proof] = deque()
         """The proof of each mark that the peer has yet to acknowledge, oldest first."""
         self._held = HeldWrites()
+        self._backlog = Backlog(local.replica)
+        """It ends with the connection, because the next one's comparison covers its writes."""
+        self._lag: Lag | None = None
+        """None while the link keeps up with the writes."""
+        self._write_allowance = math.inf
+        """The bytes of writes that may be queued before the running comparison's next chunk.
+
+        Each chunk takes a round trip. Without this limit, each would wait behind all the writes
+        that fit into the buffers on the way.
+        """
         self.patience = Patience(local.running_time())
         if previous is not None:
             self.patience = previous.patience
@@ -236,13 +271,61 @@ class Sender(_End):
         """Return whether the peer has accepted this connection."""
         return self.acked >= 0
 
+    @property
+    def is_overloaded(self) -> bool:
+        """Return whether the writes have outrun the link for long, and it has not caught up."""
+        return self._lag is not None and self._lag.is_overload
+
+    def has_room(self) -> bool:
+        """Return whether writes may be pushed. If so, the backlog is empty."""
+        return self.unsent < QUEUED_BYTES_MAX and self._write_allowance > 0
+
     def push(self, batch: bytes) -> None:
         """Send writes, or hold them until the peer has accepted."""
         if self.acked >= 0:  # `is_accepted`, without a call for each write and peer
-            self.queue(WRITES, 0, 0, batch)
+            self._queue_writes(batch)
             self.wake()
         else:
             self._held.add(batch)
+
+    def defer(self, slots: Iterable[str], size: int) -> None:
+        """Put writes of ``size`` bytes into the backlog, because there is no room to push them."""
+        self._backlog.add(slots, self._latest_mark)
+        now = self._local.running_time()
+        if self._lag is None:
+            self._lag = Lag(now)
+        self._lag.record_written(size, now)
+
+    def data_to_send(self) -> bytes:
+        """Return the next batch of bytes, and give the room that it leaves to the backlog."""
+        data = super().data_to_send()
+        if self._lag is not None:
+            # No writer has to be woken. If the backlog waits for room in the queue, that holds
+            # more than a lone batch, so the caller is the writer itself, and comes back.
+            self._queue_backlog(self._lag)
+            if not self._backlog and not self.has_data:
+                self._lag = None
+        return data
+
+    def _queue_writes(self, batch: bytes) -> None:
+        self._write_allowance -= len(batch)
+        self.queue(WRITES, 0, 0, batch)
+
+    def _queue_backlog(self, lag: Lag) -> None:
+        """Queue the waiting writes for which there is room, and the mark that waited for them."""
+        rows = self._backlog.take_rows()
+        while self.has_room() and (batch := take_batch(rows)):
+            self._queue_writes(batch)
+            lag.record_sent(len(batch))
+        if self._backlog.cleared_mark(self._latest_mark) > self._cleared_mark:
+            self._queue_mark()
+
+    def _allow_writes(self, size: float) -> None:
+        """Raise the allowance for writes, and send those that have waited for it."""
+        self._write_allowance += size
+        if self._lag is not None:
+            self._queue_backlog(self._lag)
+            self.wake()
 
     def offer(self) -> None:
         """Ask for a new comparison, so that later marks cover the rows of other writers too."""
@@ -260,8 +343,9 @@ class Sender(_End):
         self.wake()
 
     def _queue_mark(self) -> None:
-        """Queue the latest mark, if its acknowledgement would prove something."""
-        number = self._latest_mark
+        """Queue the highest mark whose writes are all queued, if that would prove something."""
+        number = self._backlog.cleared_mark(self._latest_mark)
+        self._cleared_mark = number
         proof = self._possible_proof()
         if proof is Proof.NOTHING:
             return
@@ -339,15 +423,19 @@ class Sender(_End):
         self._report_at_start = self._local.report()
         if self._phase is ComparisonPhase.DUE:  # a routine comparison holds no marks back
             self._phase = ComparisonPhase.RUNNING
+        self._write_allowance = 0
+        self._allow_writes(QUEUED_BYTES_MAX)  # so that a short comparison delays no write
         self._send_chunk()
 
     def _send_chunk(self) -> None:
         """Send the next rows of the comparison, or end it."""
         if batch := take_batch(self._unsent_rows):
             self._send(CHUNK, 0, batch)
+            self._allow_writes(len(batch))
             self._record_chunk()
             return
         self._send(DONE, 0, bytes([self._report_at_start]))
+        self._allow_writes(math.inf)
         if self._phase is ComparisonPhase.RUNNING:  # after an offer, marks wait for the next one
             self._phase = ComparisonPhase.DONE
             self.mark(self._latest_mark)
@@ -419,10 +507,15 @@ class Receiver(_End):
     def on_record(self, kind: int, number: int, stamp: int, body: bytes) -> None:
         """Handle a message of the sender."""
         if kind == WRITES:
-            self._merge(body)
+            # Any row counts here: that of another writer stands in for a write that it superseded.
+            if self._merge(body):
+                self._record_rejection()
         elif kind == CHUNK:
             self._send(NEXT)  # first, so that both ends work at the same time
-            self._merge(body)
+            rejected = self._merge(body)
+            # The peer's flush is about its own writes, so the rows of other writers do not fail it.
+            if self.peer in map(writer_of, rejected):
+                self._record_rejection()
             self.chunks += 1
             self._local.advance()
         elif kind == DONE:
@@ -442,11 +535,14 @@ class Receiver(_End):
         elif kind == MARK:
             self.acknowledge(number)
 
-    def _merge(self, batch: bytes) -> None:
+    def _merge(self, batch: bytes) -> list[bytes]:
+        """Store a batch of rows, and return those for which there is no room."""
         local = self._local
         rejected = local.replica.merge_untrusted(unpack_batch(batch), local.wall_ms())
         local.replica.shortage.record(rejected)
-        # The peer's flush is about its own writes, so the rows of other writers do not fail it.
-        if self.peer in map(writer_of, rejected):
-            self._last_started_at_rejection = self._last_started
         local.push()
+        return rejected
+
+    def _record_rejection(self) -> None:
+        """Record that a write of the peer has found no room, so that its flush fails."""
+        self._last_started_at_rejection = self._last_started

@@ -76,6 +76,12 @@ def slot_untrusted(row: bytes) -> str | None:
     return slot if "\0" in slot else None
 
 
+def slot_of(row: bytes) -> str:
+    """Return the slot of a well-formed row."""
+    _stamp, _deadline_ms, _keep_ms, slot_end, _writer_end, _value_end = HEAD.unpack_from(row)
+    return row[HEAD.size : slot_end].decode()
+
+
 def bound_of(row: bytes) -> bytes:
     """Return a few bytes that are larger than a row, but smaller than any with a larger head."""
     return row[: HEAD.size] + b"\xff"  # the slot follows the head, and UTF-8 never has this byte

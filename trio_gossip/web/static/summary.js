@@ -2,7 +2,7 @@
 
 const NAMES_LISTED = 5;
 const CARD_TITLES = { members: "Members", calls: "Calls", jobs: "Jobs", data: "Data" };
-const DATA_TROUBLES = ["no room", "skipping", "wrong clock"];
+const DATA_TROUBLES = ["no room", "overloaded", "skipping", "wrong clock"];
 const TROUBLE_VERBS = { "no room": "has", "wrong clock": "has a" };
 const TRAFFIC = {
   encrypted: ["alive", "All traffic between this member and others is encrypted."],
