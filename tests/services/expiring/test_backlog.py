@@ -89,6 +89,46 @@ def test_a_mark_waits_for_the_writes_before_it_and_for_no_later_one():
     assert (b.replica.rows, link.sender.confirmed) == (a.replica.rows, 2)
 
 
+def test_a_bulk_load_that_meets_a_comparison_crosses_the_link_once():
+    a, b = Peer(), Peer("b")
+    link = busy_link(a, b)
+    for key in range(100):
+        write(a, link, key)
+    link.sender.mark(1)
+    link.receiver.compare()
+    carried = 0
+    while link.sender.has_data or link.receiver.has_data:
+        link.sender.receive_data(link.receiver.data_to_send())
+        data = link.sender.data_to_send()
+        carried += len(data)
+        link.receiver.receive_data(data)
+        if link.sender.confirmed == 1:
+            assert b.replica.rows == a.replica.rows
+    assert link.sender.confirmed == 1
+    assert carried < 110 * len(LARGE) + QUEUED_BYTES_MAX
+
+
+def test_a_write_keeps_waiting_if_the_comparison_sends_an_older_row():
+    a = Peer()
+    backlog = Backlog(a.replica)
+    rows = backlog.share([a.set("k", b"old")], lambda size: None)
+    newer = a.set("k", b"new")
+    backlog.add(["m\0k"], 0)
+    assert len(list(rows)) == 1
+    assert list(backlog.take_rows(a.wall_ms())) == [newer]
+
+
+def test_a_deletion_does_not_wait_behind_values_that_have_expired():
+    a = Peer()
+    backlog = Backlog(a.replica)
+    a.replica.write("cache\0k", LARGE, 3, 3, a.wall_ms())
+    a.set("token")
+    deletion = a.set("token", None)
+    backlog.add(["cache\0k", "m\0token"], 0)
+    a.wait(4)
+    assert list(backlog.take_rows(a.wall_ms())) == [deletion]
+
+
 def test_a_newcomer_confirms_no_write_that_still_waits():
     a, new = Peer(), newcomer()
     link = Link(a, new)
@@ -134,7 +174,7 @@ def test_dropped_rows_leave_the_backlog():
         assert len(backlog) <= 2
         if key < 49:
             a.wait(TTL + SKEW + 1)
-    assert list(backlog.take_rows()) == [row]
+    assert list(backlog.take_rows(a.wall_ms())) == [row]
 
 
 def test_a_mark_is_sent_although_its_writes_were_dropped_while_they_waited():

@@ -2,6 +2,9 @@
 
 A key waits at most once, and keeps its place when it is written again. Its row is read only when
 its turn has come. So no key waits for more than one copy of the others, however fast they change.
+
+A comparison that runs meanwhile finds the same rows missing at the peer. Whichever of the two comes
+to a row first sends it, and the other leaves it out.
 """
 
 from __future__ import annotations
@@ -9,8 +12,10 @@ from __future__ import annotations
 from collections import OrderedDict
 from typing import TYPE_CHECKING, Final
 
+from trio_gossip.services._expiring.rows import keep_ms_of, slot_of
+
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
     from trio_gossip.services._expiring.replica import Replica
 
@@ -27,6 +32,8 @@ class Backlog:
         self._replica = replica
         self._waiting: OrderedDict[str, int] = OrderedDict()
         """For each slot, the latest mark from before its first unsent write."""
+        self._taken: set[str] | None = None
+        """The slots that have been sent since the running comparison began, if one runs."""
 
     def __len__(self) -> int:
         return len(self._waiting)
@@ -46,13 +53,41 @@ class Backlog:
             for slot in dropped:
                 del self._waiting[slot]
 
-    def take_rows(self) -> Iterator[bytes]:
+    def take_rows(self, now_ms: float) -> Iterator[bytes]:
         """Yield the newest row of each slot. A slot is removed only when its row is requested."""
         while self._waiting:
             slot, _mark = self._waiting.popitem(last=False)
-            # A row that has been dropped has outlived all older ones, so the peer needs none.
-            if row := self._replica.rows.get(slot):
+            row = self._replica.rows.get(slot)
+            # A row that need not be kept has outlived all older ones, so the peer needs none.
+            if row is None or keep_ms_of(row) < now_ms:
+                continue
+            if self._taken is not None:
+                self._taken.add(slot)
+            yield row
+
+    def share(self, rows: Iterable[bytes], relieved: Callable[[int], None]) -> Iterator[bytes]:
+        """Return the rows of a comparison that begins now, without those that this backlog sends.
+
+        Args:
+            rows: The rows that the peer may lack.
+            relieved: Called with the size of each waiting row that the comparison sends instead.
+        """
+        taken: set[str] = set()
+        self._taken = taken
+
+        def remaining() -> Iterator[bytes]:
+            for row in rows:
+                slot = slot_of(row)
+                if slot in taken:
+                    continue
+                # The comparison reads a whole bucket ahead, so its row may be outdated by now.
+                if slot in self._waiting and self._replica.rows.get(slot) is row:
+                    del self._waiting[slot]
+                    relieved(len(row))
                 yield row
+            self._taken = None
+
+        return remaining()
 
     def cleared_mark(self, latest_mark: int) -> int:
         """Return the highest mark that no waiting write precedes."""

@@ -313,7 +313,7 @@ class Sender(_End):
 
     def _queue_backlog(self, lag: Lag) -> None:
         """Queue the waiting writes for which there is room, and the mark that waited for them."""
-        rows = self._backlog.take_rows()
+        rows = self._backlog.take_rows(self._local.wall_ms())
         while self.has_room() and (batch := take_batch(rows)):
             self._queue_writes(batch)
             lag.record_sent(len(batch))
@@ -417,7 +417,8 @@ class Sender(_End):
     def _start_comparison(self, packed_sums: bytes, cut_ms: int) -> None:
         if len(packed_sums) != _SUMS.size:
             raise DecodeError("field")
-        self._unsent_rows = self._local.replica.differing(_SUMS.unpack(packed_sums), cut_ms)
+        differing = self._local.replica.differing(_SUMS.unpack(packed_sums), cut_ms)
+        self._unsent_rows = self._backlog.share(differing, self._record_relief)
         # This comparison may miss the rows that arrive here from now on. So if this member is
         # behind now, it must say so at the end, even if it has caught up by then.
         self._report_at_start = self._local.report()
@@ -426,6 +427,11 @@ class Sender(_End):
         self._write_allowance = 0
         self._allow_writes(QUEUED_BYTES_MAX)  # so that a short comparison delays no write
         self._send_chunk()
+
+    def _record_relief(self, size: int) -> None:
+        """Record that a comparison has taken a write from the backlog."""
+        if self._lag is not None:
+            self._lag.record_sent(size)
 
     def _send_chunk(self) -> None:
         """Send the next rows of the comparison, or end it."""
