@@ -284,15 +284,21 @@ class Pump:
         return True
 
 
-def primary_key_id(host: Host) -> bytes:
-    """Return the ID of the key with which a stream would be opened now, or nothing without keys.
+class OpeningKey:
+    """The primary key at the moment when a connection is opened.
 
     A stream keeps its key, and breaks once that has been removed. So a connection whose work cannot
     be repeated takes no new work after the primary key has changed. The keyring is asked, and not
     the stream, because the connection may still be dialling.
     """
-    keys = host.transport.keyring
-    return b"" if keys is None else keys.ids()[0]
+
+    def __init__(self, host: Host) -> None:
+        self._keys = host.transport.keyring
+        self._id = b"" if self._keys is None else self._keys.ids()[0]
+
+    def is_former(self) -> bool:
+        """Return whether another key is the primary key now. Without keys, that is never so."""
+        return self._keys is not None and self._keys.ids()[0] != self._id
 
 
 def describe_error(error: BaseException) -> str:
