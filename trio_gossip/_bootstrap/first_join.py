@@ -34,10 +34,22 @@ JOIN_SECONDS: Final = 1.8
 continues in the background. Celery kills a worker that takes four seconds to start.
 """
 
+FIRST_LEASE_SECONDS: Final = 1.0
+"""Maximum time in seconds that startup waits for the hosts of ``quorum`` after the join. The member
+then starts unready.
+"""
+
 
 def _is_absence(error: Exception) -> bool:
     """Return whether a join failed only because it found no process to talk to."""
     return isinstance(error, PeerUnreachableError) and error.failure in (None, DialFailure.REFUSED)
+
+
+async def first_lease(member: Cluster[Any]) -> None:
+    """Give a member with a quorum a moment to become ready, as one without it usually is by now."""
+    if member.config.quorum:
+        with trio.move_on_after(FIRST_LEASE_SECONDS), suppress(ClusterStoppedError):
+            await member.wait_ready()
 
 
 async def first_join(

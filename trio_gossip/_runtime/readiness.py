@@ -24,6 +24,8 @@ SLOW_LOOP_SECONDS: Final = 2.0
 notices within two more seconds. It keeps its running jobs until ``job_patience`` has passed.
 """
 
+NO_QUORUM: Final = "this member has no quorum"
+
 _BUT_RUNS: Final = ", except scheduled and once-only runs that are in progress"
 
 
@@ -32,6 +34,7 @@ class Hold(Enum):
 
     LEAVING = auto()
     REFUSED = auto()
+    QUORUM = auto()
     HUNG = auto()
     UNRESPONSIVE = auto()
     JOINING = auto()
@@ -40,7 +43,7 @@ class Hold(Enum):
     EXPIRING = auto()
 
 
-_CATCHING_UP: Final = (Hold.JOINING, Hold.STORE, Hold.STATE, Hold.EXPIRING)
+_CATCHING_UP: Final = (Hold.QUORUM, Hold.JOINING, Hold.STORE, Hold.STATE, Hold.EXPIRING)
 """The holds of a member that may lack data. One that is joining does not know yet what it lacks."""
 
 
@@ -50,6 +53,7 @@ class Readiness(Feature):
     Attributes:
         listeners: Called after each change.
         has_had_peers: Whether this member has ever known another one.
+        lease_ends_at: When the lease of the setting ``quorum`` ends; infinity without the setting.
     """
 
     def __init__(self, host: Host) -> None:
@@ -57,6 +61,8 @@ class Readiness(Feature):
         self.listeners: list[Callable[[], None]] = []
         self.watchdog = LoopWatchdog()
         self.has_had_peers = False
+        self.lease_ends_at = math.inf
+        self._clock = trio.lowlevel.current_clock()
         self._holds: dict[Hold, str] = {}
         """The holds that apply, each with the sentence that explains it to an operator."""
         self._changed = trio.lowlevel.ParkingLot()
@@ -65,10 +71,25 @@ class Readiness(Feature):
     def __contains__(self, hold: Hold) -> bool:
         return hold in self._holds
 
+    def has_lease(self) -> bool:
+        """Return whether the member has its quorum, or needs none. Any thread may call this.
+
+        This reads the clock, because after a pause a request may be handled before any timer has
+        set ``Hold.QUORUM``.
+        """
+        ends_at = self.lease_ends_at
+        return ends_at == math.inf or self._clock.current_time() < ends_at
+
+    @property
+    def lapse(self) -> str:
+        """Return the sentence that says why the member has no lease."""
+        return self._holds.get(Hold.QUORUM, NO_QUORUM)
+
     @property
     def is_ready(self) -> bool:
         """Return whether the member is ready. Any thread may read this."""
-        return not (self._holds or self._host.stopped)
+        # The lease is read first: it is granted only after the holds of catching up are set.
+        return self.has_lease() and not (self._holds or self._host.stopped)
 
     @property
     def is_catching_up(self) -> bool:
@@ -80,7 +101,10 @@ class Readiness(Feature):
         """Return a sentence that says why the member is not ready, or None if it is."""
         if self._host.stopped:
             return "this member has stopped"
-        return next((self._holds[hold] for hold in Hold if hold in self._holds), None)
+        for hold in Hold:
+            if hold in self._holds:
+                return self._holds[hold]
+        return None if self.has_lease() else NO_QUORUM
 
     @property
     def established_seconds(self) -> float | None:

@@ -29,7 +29,8 @@ def unready_cause(cluster: Cluster, *, may_be_isolated: bool = False) -> str | N
         return "this member has left"
     if cause := cluster._driver.readiness.cause:
         return cause
-    if cluster.is_isolated and not may_be_isolated:
+    # A member that holds the lease of its quorum is the one that has to serve, even alone.
+    if cluster.is_isolated and not (may_be_isolated or cluster.config.quorum):
         return "this member is isolated"
     return None
 

@@ -206,7 +206,9 @@ class ExpiringMaps:
                     f"{sender.peer} has no room for this member's expiring keys: check that all"
                     " members have the same expiring_records_max and expiring_bytes_max"
                 )
-        if not senders and not await self._save(deadline):
+        is_saved = bool(senders) or await self._save(deadline)
+        self._check_lease()  # it may have ended during the last wait
+        if not is_saved:
             return (host.config.name,)
         return tuple(sorted(sender.peer for sender in senders if sender.confirmed < mark))
 
@@ -214,6 +216,7 @@ class ExpiringMaps:
         """Wait until each peer has confirmed a mark, has failed or is skipped."""
         host = self._host
         while True:
+            self._check_lease()
             if self._is_cut_off():
                 raise PeerUnreachableError("the writes are not confirmed: this member is cut off")
             knows_all_peers = Hold.JOINING not in self._readiness
@@ -224,10 +227,17 @@ class ExpiringMaps:
                 raise LocalProtocolError("this member has left the cluster")
             await self.mesh.progress.park()
 
+    def _check_lease(self) -> None:
+        """Raise PeerUnreachableError if other members may be serving without this one."""
+        if not self._readiness.has_lease():
+            raise PeerUnreachableError(f"the writes are not confirmed: {self._readiness.lapse}")
+
     def _is_cut_off(self) -> bool:
         """Return whether peers may be running that this member cannot reach at all."""
         if Hold.REFUSED in self._readiness:
             return True
+        if self._host.config.quorum:
+            return False  # this member has its lease, so the peers that it cannot reach have none
         # Only a response ends isolation. A member that has declared all its peers failed would stay
         # isolated for as long as it is the only survivor, and so refuse every login.
         engine = self._host.engine

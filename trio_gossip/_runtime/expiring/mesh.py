@@ -38,7 +38,7 @@ from trio_gossip.services._state.lineage import list_keys
 from trio_gossip.services._state.store import ignore
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Iterable
 
     from trio_gossip._model.events import MemberEvent
     from trio_gossip._model.members import Member
@@ -108,6 +108,8 @@ class Mesh(Feature):
         self.save: Callable[[], Awaitable[bool]] | None = None
         self._intake = Intake(host.bump)
         self._key_wait = KeyWait(host, readiness, self._intake)
+        self._witnesses: frozenset[str] | None = None
+        """The witnesses of the quorum's latest lease, or None if there has been no lease."""
         self._diallers: dict[str, _Dialler] = {}
         self._is_started = False
         self._last_mark = 0
@@ -134,7 +136,9 @@ class Mesh(Feature):
         """Return what this member says about itself."""
         report = MemberReport(0)
         # A member that is joining does not know yet whether there are keys to fetch.
-        if self._key_wait.is_waiting or Hold.JOINING in self._readiness:
+        is_joining = Hold.JOINING in self._readiness
+        # Without its lease, it must not vouch for a member that was cut off together with it.
+        if self._key_wait.is_waiting or is_joining or not self._readiness.has_lease():
             report |= MemberReport.BEHIND
         if Hold.LEAVING in self._readiness:
             report |= MemberReport.LEAVING
@@ -280,9 +284,22 @@ class Mesh(Feature):
         deadline = min(self._intake.advance(now), self._skip_due_at)
         if self._key_wait.is_waiting:
             deadline = min(deadline, now + STALL_SECONDS)  # no event tells that a peer is silent
-            self._key_wait.check(self.senders, now)
+            self._key_wait.check(self._sources(), now)
         self._sleep.deadline = min(self._sleep.deadline, deadline)
         self.progress.unpark_all()
+
+    def _sources(self) -> Iterable[str]:
+        """Return the peers whose keys a member that is behind waits for."""
+        witnesses = self._witnesses
+        if witnesses is None:
+            return self.senders
+        # If no side has kept the quorum, all members are behind, and none ends the others' wait. So
+        # a single peer with a blocked port would keep all of them unready.
+        return [
+            name
+            for name, sender in self.senders.items()
+            if name in witnesses or sender.patience.standing is not PeerStanding.SKIPPED
+        ]
 
     # -- reasons to wait for the keys -----------------------------------------------------
 
@@ -332,8 +349,19 @@ class Mesh(Feature):
     def contact_changed(self) -> None:
         """Fetch what was written while this member was isolated."""
         self.progress.unpark_all()  # a flush fails as soon as this member is isolated
+        if self._host.config.quorum:
+            return  # only a lapse of the lease lets other members go on without this one
         if self._is_started and not self._host.engine.is_isolated:
             self._fall_behind()
+
+    def catch_up(self, witnesses: frozenset[str]) -> None:
+        """Fetch what was written while this member had no lease."""
+        self._witnesses = witnesses
+        if self._is_started or self._knows_a_holder():
+            self._fall_behind()
+
+    def _knows_a_holder(self) -> bool:
+        return any(supports(member, EXPIRING_IN_USE) for member in self._host.engine.members())
 
     def missed_writes(self) -> None:
         """Fetch what was written while no flush waited for this member."""
@@ -350,7 +378,7 @@ class Mesh(Feature):
         connecting, because that would start the replication in a cluster that has no keys.
         """
         await trio.sleep(HOLDER_SECONDS)
-        if any(supports(member, EXPIRING_IN_USE) for member in self._host.engine.members()):
+        if self._knows_a_holder():
             self.start()
         if not self._is_started:
             self._key_wait.check((), trio.current_time())

@@ -265,17 +265,18 @@ class Runners(JobCalls, Feature):
             self._ownership.check_size(job.spec)
 
     def _readiness_changed(self) -> None:
-        """Start jobs only while ready, and give them up when leaving, refused or hung."""
+        """Start jobs only while ready, and give them up when leaving, refused, hung or outvoted."""
         readiness = self._readiness
         self._is_leaving = Hold.LEAVING in readiness
-        if Hold.HUNG in readiness:  # keep the scheduled and once-only runs that are at work
+        is_healthy = Hold.HUNG not in readiness and Hold.QUORUM not in readiness
+        if not is_healthy:  # keep the scheduled and once-only runs that are at work
             for job, run in self.runs.items():
                 is_working = run.has_started and not (run.is_singleton or run.has_timed_out)
                 self.board.insist(job, is_working=is_working)
         self.board.set_readiness(
             is_ready=readiness.is_ready,
             is_open=Hold.LEAVING not in readiness and Hold.REFUSED not in readiness,
-            is_healthy=Hold.HUNG not in readiness,
+            is_healthy=is_healthy,
         )
         if self.service.is_used:
             self.wake()

@@ -41,6 +41,8 @@ class StateHold(Feature):
         if catch_up.started_at == math.inf:  # this is the first turn
             catch_up.started_at = self._host.engine.time
             self._state.lineage.since = catch_up.started_at
+            if self._host.config.quorum:
+                catch_up.holds_lease = self._readiness.has_lease
         lack = catch_up.lack
         if lack is self._lack:
             return
@@ -60,14 +62,21 @@ class StateHold(Feature):
 
     def contact_changed(self) -> None:
         """Fetch what was written while this member was isolated."""
-        if not self._host.engine.is_isolated:  # this is also called when contact is lost
+        host = self._host
+        if host.config.quorum:
+            return  # only a lapse of the lease lets other members go on without this one
+        if not host.engine.is_isolated:  # this is also called when contact is lost
             self.missed_writes()
 
     def missed_writes(self) -> None:
         """Count as behind until a peer has shown that this member has the state."""
+        self.catch_up(frozenset())
+
+    def catch_up(self, witnesses: frozenset[str]) -> None:
+        """Count as behind until each of some peers, or else any one, has shown otherwise."""
         host = self._host
         engine = self._host.engine
         has_state = host.config.wire == "native"
         if has_state and not engine.is_leaving:
             with suppress(LocalProtocolError):  # too many commands are in progress
-                host.submit(engine.call_service, STATE_SERVICE, StateDoubt())
+                host.submit(engine.call_service, STATE_SERVICE, StateDoubt(witnesses))

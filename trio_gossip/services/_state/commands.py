@@ -36,6 +36,9 @@ class StateCatchUp:
 class StateDoubt:
     """A command to count as behind until a peer has shown otherwise. It completes immediately."""
 
+    witnesses: frozenset[str] = frozenset()
+    """Peers that all have to show it, as long as they are active."""
+
 
 @attrs.frozen
 class StateHandOver:
