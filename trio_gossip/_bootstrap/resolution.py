@@ -143,8 +143,8 @@ def _parsed(option: Option, value: Any) -> Any:
         return as_boolean(option.key, value)
     if not isinstance(value, str):
         return value
-    if option.parse is values.seeds:
-        return [value] if value.strip() else []  # a blank variable means no seeds
+    if option.parse in (values.seeds, values.quorum_hosts):
+        return [value] if value.strip() else []  # a blank variable means no hosts
     # Text such as "false" must not become the name of a socket or a file.
     if value and option.parse in (values.boolean_or_path, values.output_path):
         try:

@@ -139,7 +139,7 @@ def _comparable(key: str, value: Any) -> object:
         return str(value)
     if isinstance(value, list | tuple | set | frozenset):
         items = [str(item) for item in cast("Iterable[object]", value)]
-        if key == "join":  # the order of seeds does not matter, and one item may hold several
+        if key in ("join", "quorum"):  # the order does not matter, and one item may hold several
             return set(split_seeds(" ".join(items)))
         return items
     return value

@@ -67,6 +67,15 @@ OPTIONS: Final[tuple[Option, ...]] = (
         guesses="cluster_name cluster_id namespace",
     ),
     Option(
+        "quorum",
+        "HOST",
+        "Name or address of one machine. The member is ready only while more than half of these"
+        " hosts respond. Repeatable; use the same list on every member.",
+        values.quorum_hosts,
+        is_repeatable=True,
+        guesses="quorum_hosts referee",
+    ),
+    Option(
         "packet-limit",
         "BYTES",
         "Maximum UDP payload, 1400 by default. Lower it for tunnels: 1392 for WireGuard, 1372 with"

@@ -14,6 +14,7 @@ import attrs
 from trio_gossip._bootstrap.options.text import split_items, split_pairs
 from trio_gossip._model.addresses import parse_address, split_seeds
 from trio_gossip._model.booleans import meaning_of
+from trio_gossip._model.config.quorum import quorum_errors, split_hosts
 from trio_gossip._model.config.validation import PACKET_BYTES_MIN
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.members import Versions
@@ -149,6 +150,14 @@ def reachable(text: str) -> str:
 def seeds(text: str) -> list[str]:
     """Parse one or more seeds."""
     return [reachable(seed) for seed in split_seeds(text)]
+
+
+def quorum_hosts(text: str) -> list[str]:
+    """Parse the hosts of a quorum. A blank text has none."""
+    hosts = split_hosts(text)
+    if faults := quorum_errors(hosts):
+        raise ValueError("; ".join(faults))
+    return list(hosts)
 
 
 def split_tags(text: str) -> list[str]:

@@ -13,7 +13,7 @@ import attrs
 
 from trio_gossip._model.addresses import PORT_DEFAULT, Address
 from trio_gossip._model.config.settings import Config
-from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._model.errors import ConfigError, LocalProtocolError
 from trio_gossip._model.failures import DialFailure
 from trio_gossip._model.members import Member, MemberState
 from trio_gossip.codec import NativeCodec
@@ -258,6 +258,8 @@ class Simulation:
         table: Membership | None,
     ) -> Process:
         name = config.name
+        if config.quorum:
+            raise ConfigError("a Simulation has no readiness, and so no quorum: use GossipNetwork")
         if name in self.processes:
             raise ValueError(f"{name} is already running")
         if address in self._runtime.at:
