@@ -26,6 +26,11 @@ CASES = [
     ({'trouble{kind="slow",member="a"}': "0x10", 'ready{member="a"}': "1x10"}, []),
     ({'trouble{kind="slow",member="a"}': "1x10"}, ["slow"]),
     ({'ready{member="a"}': "0x10", 'worker_up{member="b"}': "0x10"}, ["not ready", "hangs"]),
+    ({'trouble{kind="no quorum",member="a"}': "1x10"}, ["no quorum"]),
+    (
+        {'quorum_host_silent{host="web-1"}': "0x10", 'quorum_host_silent{host="web-2"}': "1x10"},
+        ["no response from web-2"],
+    ),
     ({'job_failures{key="mail"}': "0x10", 'job_overdue_seconds{key="mail"}': "0x10"}, []),
     (
         {'job_failures{key="mail"}': "1x10", 'job_overdue_seconds{key="mail"}': "60x10"},

@@ -366,6 +366,7 @@ async def test_an_agent_exposes_the_metrics_used_by_the_alerts_and_dashboard(tmp
     control = str(tmp_path / "a.sock")
     options = ["--http", "127.0.0.1:0", "--control", control, "--keyring", "cluster.keys"]
     options += ["--tls-cert", "member.pem", "--tls-key", "member.key", "--tls-ca", "ca.pem"]
+    options += ["--quorum", "127.0.0.1"]
     async with agent("a.example", *options, cwd=secrets) as (_, address):
         info = await in_thread(run_to_end, "info", "--json", "--control", control)
         host, port = address.split(":")

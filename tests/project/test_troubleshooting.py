@@ -190,6 +190,26 @@ async def a_peer_accepts_no_connection(network):
             await a.expiring("revoked", ttl=60).flush()
 
 
+async def a_quorum_is_lost(network):
+    hosts = ["web-1", "web-2", "web-3"]
+    for quorum in (hosts, hosts[:1]):
+        async with network.clusters(*hosts, quorum=quorum):
+            await network.run_for(10)
+            with network.isolate("web-1"):
+                await network.run_for(20)
+            await network.run_for(20)
+
+
+async def a_member_crashes_while_it_is_cancelled():
+    transport = MemoryNetwork().transport("a")
+    with suppress(ValueError), trio.CancelScope() as scope:
+        async with open_cluster(Config.lan(name="a"), transport) as a:
+            scope.cancel()
+            a._driver.nursery.start_soon(fail)
+            with trio.CancelScope(shield=True):
+                await trio.sleep(1)
+
+
 async def a_loop_hangs(network):
     async with network.clusters("a") as (a,):
         offer = asyncio.create_task(a.run_while_owner("job", asyncio.Event().wait))
@@ -246,11 +266,13 @@ def test_the_page_quotes_real_log_lines(caplog):
     scenes += expiring_keys_are_at_risk, peers_cannot_keep_expiring_keys
     scenes += a_peer_accepts_no_connection, a_peer_drops_large_values
     scenes += jobs_are_mistaken, a_migration_may_run_twice, a_store_is_locked
+    scenes += (a_quorum_is_lost,)
     for scene in scenes:
         (network := GossipNetwork()).run(scene, network)
     for scene in (a_loop_hangs, a_seed_is_silent):
         (network := AsyncioNetwork()).run(scene, network)
     trio.run(a_member_on_loopback_has_a_remote_seed, clock=MockClock(autojump_threshold=0))
+    trio.run(a_member_crashes_while_it_is_cancelled, clock=MockClock(autojump_threshold=0))
     trio.run(joins_fail)
     logged = tuple(map(without_numbers, caplog.messages))
     missing = [q for q in QUOTED if not any(e.startswith(without_numbers(q)) for e in logged)]

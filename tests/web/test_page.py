@@ -10,7 +10,7 @@ import trio
 
 from tests.cli.processes import PATIENCE, agent, run
 from tests.testing.page.browser import Browser, find_browser
-from trio_gossip import Config, ContactLost, serve_cluster
+from trio_gossip import Config, ContactLost, open_member, serve_cluster
 from trio_gossip._model.addresses import Address
 from trio_gossip._util.version import VERSION
 from trio_gossip._util.white_space import to_white_space
@@ -93,6 +93,56 @@ async def test_a_member_that_is_cut_off_is_alive_and_not_ready(gossip_network):
         assert json.loads((await ask(app, "/members"))[2])["trouble"]["kind"] == "cut off"
         await a.leave()
         assert (await ask(app, "/readyz"))[::2] == (503, "this member has left\n")
+
+
+async def readiness(cluster):
+    """Return the status and body of both forms of ``/readyz``, as a set."""
+    app = Site(cluster, "").app
+    return {(await ask(app, path))[::2] for path in ("/readyz", "/readyz?exclude=isolation")}
+
+
+@pytest.mark.long
+async def test_both_forms_of_readyz_fail_without_a_lease(gossip_network):
+    async with gossip_network.clusters("a", "b", "c", quorum="a b c") as (a, b, _):
+        await gossip_network.run_for(5)
+        assert await readiness(a) == {(200, "ready\n")}
+        with gossip_network.isolate("a"):
+            await gossip_network.run_for(3.1)
+            ((status, cause),) = await readiness(a)
+            assert status == 503
+            assert cause.startswith("this member has no quorum: ")
+            assert await readiness(b) == {(200, "ready\n")}
+        await gossip_network.run_for(15)
+        assert await readiness(a) == {(200, "ready\n")}
+
+
+@pytest.mark.long
+async def test_both_forms_of_readyz_fail_after_a_pause_before_any_timer_has_run(gossip_network):
+    async def program(name):  # a pause suspends the tasks of a program, and so its member's timers
+        async with open_member(name, join="a", quorum="a b c"):
+            await trio.sleep_forever()
+
+    async with gossip_network.programs(program, "a", "b", "c") as (a, _, _):
+        await gossip_network.run_for(5)
+        assert await readiness(a) == {(200, "ready\n")}
+        with gossip_network.pause("a"):
+            await gossip_network.run_for(3.1)
+            # The member's tasks are still suspended, as for a request that is the first to resume.
+            assert await readiness(a) == {(503, "this member has no quorum\n")}
+        assert {status for status, _ in await readiness(a)} == {503}
+
+
+@pytest.mark.long
+async def test_both_forms_of_readyz_pass_on_a_lone_referee(gossip_network):
+    async with gossip_network.clusters("a", "b", "c", quorum="a") as (a, _, _):
+        await gossip_network.run_for(5)
+        gossip_network.isolate("a")
+        was_isolated = False
+        for _ in range(60):
+            await gossip_network.run_for(0.5)
+            was_isolated |= a.is_isolated
+            assert await readiness(a) == {(200, "ready\n")}
+        assert was_isolated
 
 
 async def test_cross_origin_and_dns_rebinding_requests_are_rejected(gossip_network):

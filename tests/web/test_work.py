@@ -135,6 +135,22 @@ async def open_page(driver, cluster):
 
 @pytest.mark.long
 @pytest.mark.sockets
+async def test_the_page_names_a_silent_host_and_shows_a_lapse_once(gossip_network, browser):  # noqa: F811
+    async with gossip_network.clusters("a", "b", "c", quorum="a b c") as (a, _, _):
+        await gossip_network.crash("c")
+        await gossip_network.run_for(10)
+        async with open_page(browser, a) as page:
+            await page.shows("silent host: the quorum holds, but c does not respond", "#trouble")
+            assert await page.each("#ready", "textContent") == ["ready"]
+            await gossip_network.crash("b")
+            await page.shows("not ready: this member has no quorum: b does not respond", "#trouble")
+            assert await page.each("#ready", "textContent") == ["not ready"]
+            problems = await page.each("#trouble li", "textContent")
+            assert sum("quorum" in problem for problem in problems) == 1
+
+
+@pytest.mark.long
+@pytest.mark.sockets
 async def test_the_top_of_the_page_names_the_one_handler_that_fails(gossip_network, browser):  # noqa: F811 - the imported fixture
     async def divide(number):
         return 1 / number

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from trio_gossip._runtime.driver import Driver
     from trio_gossip._runtime.history import GoneMember
     from trio_gossip._runtime.join import Joiner
+    from trio_gossip._runtime.quorum import Quorum
     from trio_gossip._runtime.rpc.server import Question
     from trio_gossip.services._rpc.figures import CallFigures
     from trio_gossip.services._rpc.tally import CallTotals
@@ -48,6 +49,10 @@ SLOW_SECONDS: Final = 0.1
 
 SLOW_SCORE: Final = 3
 """Health score at which a process counts as slow."""
+
+_SILENT_HOST_ADVICE: Final = (
+    "check that each listed host is one machine, runs a member, and can be reached over UDP"
+)
 
 
 class DiagnosticsMixin:
@@ -160,9 +165,10 @@ class DiagnosticsMixin:
         """Return this member's most serious problem, or None if it has none.
 
         Returns:
-            A pair of ``"refused"``, ``"cut off"``, ``"hard to reach"``, ``"not saving"``,
-            ``"refusing"``, ``"alone"``, ``"skipping"``, ``"wrong clock"``, ``"no room"``,
-            ``"overloaded"`` or ``"slow"``, and a sentence of advice. See :ref:`kinds-of-trouble`.
+            A pair of ``"no quorum"``, ``"refused"``, ``"cut off"``, ``"hard to reach"``,
+            ``"not saving"``, ``"refusing"``, ``"alone"``, ``"skipping"``, ``"wrong clock"``,
+            ``"no room"``, ``"overloaded"``, ``"silent host"`` or ``"slow"``, and a sentence of
+            advice. See :ref:`kinds-of-trouble`.
         """
         for kind, advice in self._troubles().items():
             if advice:
@@ -183,8 +189,11 @@ class DiagnosticsMixin:
         has_company = alive_count > 1  # the count includes this member
         silent_seeds = self._joiner.silent_seeds()
 
+        is_cut_off = self._is_cut_off(has_company=has_company)
+        # A member that holds its lease is the side that serves, even if it is alone.
+        holds_lease = driver.quorum is not None and driver.readiness.has_lease()
         cut_off = ""
-        if self._is_cut_off(has_company=has_company):
+        if is_cut_off and not holds_lease:
             cut_off = (
                 "no member responds to this one, so its member list may be stale;"
                 " check its network, and whether all other members are down"
@@ -193,7 +202,7 @@ class DiagnosticsMixin:
         slow = ""
         if lag > SLOW_SECONDS:
             slow = f"this process is {lag:.1f} s late; give it more CPU, or find what blocks it"
-        elif has_company and not cut_off and engine.health_score >= SLOW_SCORE:
+        elif has_company and not is_cut_off and engine.health_score >= SLOW_SCORE:
             # Probes without any response raise the score too, so it shows slowness only while
             # other members do respond.
             slow = (
@@ -203,6 +212,7 @@ class DiagnosticsMixin:
 
         store_trouble = None if driver.store is None else driver.store.trouble
         return {
+            "no quorum": self._describe_lapse(),
             "refused": finding.advice or "",
             "cut off": cut_off,
             "hard to reach": engine.statistics().reach_trouble,
@@ -213,8 +223,42 @@ class DiagnosticsMixin:
             "wrong clock": self._describe_clocks(),
             "no room": driver.expiring.describe_shortage(),
             "overloaded": driver.expiring.describe_overload(),
+            "silent host": self._describe_silent_hosts(),
             "slow": slow,
         }
+
+    def _watched_quorum(self) -> Quorum | None:
+        """Return the quorum, unless there is none or the silence of its hosts is no fault."""
+        driver = self._driver
+        # The hosts have had no time to respond to a new member, and one that leaves pings nobody.
+        if driver.quorum is None or driver.quorum.is_new or driver.engine.is_leaving:
+            return None
+        return driver.quorum
+
+    def _silent_hosts(self) -> list[str]:
+        """Return the entries of the setting ``quorum`` that should respond, but do not."""
+        self._driver.own_thread.check()
+        quorum = self._watched_quorum()
+        return [] if quorum is None else list(quorum.silent_hosts())
+
+    def _describe_lapse(self) -> str:
+        """Return the advice for a member without its lease, or an empty string."""
+        quorum = self._watched_quorum()
+        if quorum is None or not (lapse := quorum.describe_lapse()):
+            return ""
+        if not quorum.silent_hosts():
+            return lapse  # the lease is about to return
+        # `trouble` reports only this kind, which must not hide a wrong key as the cause.
+        advice = self._joiner.finder.finding.advice or _SILENT_HOST_ADVICE
+        return f"{lapse}; {advice}"
+
+    def _describe_silent_hosts(self) -> str:
+        """Return the advice for hosts that are silent while the lease holds, or an empty string."""
+        quorum = self._watched_quorum()
+        if quorum is None or quorum.describe_lapse():
+            return ""
+        silent = quorum.describe_silent_hosts()
+        return f"the quorum holds, but {silent}; {_SILENT_HOST_ADVICE}" if silent else ""
 
     def _call_totals(self) -> list[CallTotals]:
         """Return the totals of the calls that this member has made and served, by name."""

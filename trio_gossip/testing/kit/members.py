@@ -292,8 +292,8 @@ class MemberNetwork(HostNetwork):
         for observer, subject in missing:
             one = self._process(observer)
             other = self._process(subject)
-            if (trouble := observer.trouble()) and trouble[0] == "refused":
-                return f". {one.name} reports: {trouble[1]}"
+            if advice := observer._troubles()["refused"]:  # pyright: ignore[reportPrivateUsage] - private to the package
+                return f". {one.name} reports: {advice}"
             are_strangers = one.host != other.host and other.name not in one.met
             if are_strangers and one.lacks_seeds and other.lacks_seeds:
                 return (

@@ -3,7 +3,7 @@
 const NAMES_LISTED = 5;
 const CARD_TITLES = { members: "Members", calls: "Calls", jobs: "Jobs", data: "Data" };
 const DATA_TROUBLES = ["no room", "overloaded", "skipping", "wrong clock"];
-const TROUBLE_VERBS = { "no room": "has", "wrong clock": "has a" };
+const TROUBLE_VERBS = { "no room": "has", "wrong clock": "has a", "silent host": "reports a" };
 const TRAFFIC = {
   encrypted: ["alive", "All traffic between this member and others is encrypted."],
   "partly encrypted": ["suspect", "This member has keys or TLS, but sends or accepts some plain traffic."],
@@ -29,13 +29,17 @@ async function refreshStatus() {
   showBadge("traffic", status.traffic, ...TRAFFIC[status.traffic]);
   showLink();
   if (isCutOff() !== wasCutOff) show();
-  const found = status.troubles.map(({ kind, text }) => ({
+  // A lapse of the quorum is both a trouble and the cause of not being ready, but it is one problem.
+  const lapse = status.troubles.find(({ kind }) => kind === "no quorum");
+  const found = status.troubles.filter((trouble) => trouble !== lapse).map(({ kind, text }) => ({
     card: DATA_TROUBLES.includes(kind) ? "data" : "members",
     tone: kind === "cut off" ? "failed" : "suspect",
     name: "This member",
     text: `${TROUBLE_VERBS[kind] ?? "is"} ${kind}: ${text}`,
   }));
-  if (!status.is_ready) found.push({ card: "members", tone: "failed", name: "This member", text: `is not ready: ${status.cause}` });
+  const unready = (cause) => ({ card: "members", tone: "failed", name: "This member", text: `is not ready: ${cause}` });
+  if (lapse) found.unshift(unready(lapse.text));
+  else if (!status.is_ready) found.push(unready(status.cause));
   report("status", found);
 }
 
