@@ -19,10 +19,18 @@ async def revoke(cluster, token_id):
     revoked.set_json(token_id, True)
     late = await revoked.flush(timeout=1)
     report_late(cluster, late, "revocation")
+    check_ready(cluster)  # last, so that even an unready member stops accepting the token
 
 
 def is_revoked(cluster, token_id):
+    check_ready(cluster)
     return cluster.expiring("revoked", ttl=TOKEN_SECONDS).get_json(token_id, default=False)
+
+
+def check_ready(cluster):
+    """Raise if the member has the setting quorum, and may lack what others have written."""
+    if cluster.config.quorum and not cluster.is_ready:
+        raise PeerUnreachableError("this member is not ready: try another one")
 
 
 def report_late(cluster, late, what):
@@ -40,6 +48,7 @@ SESSION_SECRET = os.environ.get("SESSION_SECRET", "")  # the same on all workers
 
 
 async def log_in(cluster, user):
+    check_ready(cluster)
     sessions = cluster.expiring("sessions", ttl=IDLE_SECONDS)
     session_id = sign(f"{IDLE_SECONDS}.{secrets.token_urlsafe()}")
     sessions.set_json(session_id, user)
@@ -48,6 +57,7 @@ async def log_in(cluster, user):
 
 
 def get_user(cluster, session_id):
+    check_ready(cluster)
     if not is_signed(session_id):
         return None
     sessions = cluster.expiring("sessions", ttl=IDLE_SECONDS)
@@ -69,6 +79,7 @@ async def log_out(cluster, session_id):
     logouts.set_json(session_id, True)
     late = await logouts.flush(timeout=1)
     report_late(cluster, late, "logout")
+    check_ready(cluster)  # last, so that even an unready member ends the session
 
 
 def open_logouts(cluster, session_id):
@@ -136,6 +147,7 @@ def serve_codes(cluster):
 
 
 async def issue_code(cluster, user):
+    check_ready(cluster)
     codes = cluster.expiring("codes", ttl=CODE_SECONDS)
     code = secrets.token_urlsafe()
     codes.set_json(hash_key(code), user)

@@ -2,6 +2,7 @@
 
 import asyncio
 import sys
+from contextlib import suppress
 
 from recipes import revoke
 
@@ -14,9 +15,16 @@ def check_not_alone(cluster):
         raise ConnectionError("the token is not revoked: no other member was reached")
 
 
+async def wait_ready(cluster):
+    """Wait for readiness, but not for a lost quorum: revoke then writes before it raises."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(10 if cluster.config.quorum else None):
+            await cluster.wait_ready()
+
+
 async def main(token_id):
     async with asyncio.timeout(30), open_member(cluster="shop", env=True) as cluster:
-        await cluster.wait_ready()
+        await wait_ready(cluster)
         check_not_alone(cluster)
         await revoke(cluster, token_id)
         check_not_alone(cluster)  # the last peer may have failed meanwhile

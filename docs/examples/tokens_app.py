@@ -3,7 +3,7 @@
 import os
 
 from flask import Flask
-from recipes import TOKEN_SECONDS, is_revoked, report_late
+from recipes import TOKEN_SECONDS, check_ready, is_revoked, report_late
 
 from trio_gossip import start_member
 
@@ -13,9 +13,10 @@ app = Flask(__name__)
 
 
 def get_cluster():
-    """Return this process's member, once it has the keys. The first call starts it."""
+    """Return this process's member. The first call starts it."""
     cluster = start_member(bind="127.0.0.1", cluster="shop", store=STORE, env=True)
-    cluster.within(10).wait_ready()
+    if not cluster.config.quorum:  # with it, the recipes refuse to work without the keys
+        cluster.within(10).wait_ready()
     return cluster
 
 
@@ -26,6 +27,7 @@ def revoke(token_id):
     revoked.set_json(token_id, True)
     late = revoked.flush(timeout=1)
     report_late(cluster, late, "revocation")
+    check_ready(cluster)
     return {"revoked": True}
 
 
