@@ -1,80 +1,13 @@
 """Agents on separate hosts with addresses and firewalls, built from bridged network namespaces."""
 
 import json
-import shutil
-import subprocess
-from contextlib import AsyncExitStack, contextmanager
+from contextlib import AsyncExitStack
 
 import pytest
 import trio
 
 from tests.cli.processes import PATIENCE, running
-
-TOOLS = ("unshare", "nsenter", "ip")
-FIREWALL = (
-    "table inet filter { chain input { type filter hook input priority 0; policy drop;"
-    ' iifname "lo" accept; ct state established,related accept; meta l4proto icmp accept; }; }'
-)
-"""A typical host firewall, which allows replies and blocks new inbound connections."""
-
-
-class Host:
-    """A network namespace that exists while its keeper process runs."""
-
-    def __init__(self):
-        keep = ["unshare", "--net", "sh", "-c", "ip link set lo up && echo here; exec sleep 600"]
-        self.keeper = subprocess.Popen(keep, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
-        self.is_ready = self.keeper.stdout.readline() == b"here\n"
-        self.prefix = ["nsenter", "--target", str(self.keeper.pid), "--net"]
-
-    def ip(self, command):
-        subprocess.run([*self.prefix, "ip", *command.split()], check=True, timeout=30)
-
-    def move(self, address):
-        """Replace all addresses of the host with ``address``."""
-        self.ip("address flush dev eth0")
-        self.ip(f"address add {address}/24 dev eth0")
-
-    def raise_firewall(self):
-        if shutil.which("nft") is None:
-            pytest.skip("needs nft")
-        run = subprocess.run([*self.prefix, "nft", FIREWALL], check=False, timeout=30)
-        if run.returncode:
-            pytest.skip("the kernel of this machine has no nftables")
-
-    def close(self):
-        self.keeper.kill()
-        self.keeper.wait()
-        self.keeper.stdout.close()
-
-
-@contextmanager
-def hosts(count, addresses=None):
-    """Create hosts with one link each, optionally addressed by a pattern like
-    ``"10.9.0.{}/24"``.
-    """
-    if any(shutil.which(tool) is None for tool in TOOLS):
-        pytest.skip(f"needs {', '.join(TOOLS)}")
-    made = []
-    try:
-        for _ in range(count + 1):
-            made.append(Host())
-            if not made[-1].is_ready:
-                pytest.skip("this machine does not allow creating network namespaces")
-        switch, *found = made
-        switch.ip("link add switch type bridge")
-        switch.ip("link set switch up")
-        for number, host in enumerate(found):
-            peer = f"type veth peer name eth0 netns {host.keeper.pid}"
-            switch.ip(f"link add port{number} {peer}")
-            switch.ip(f"link set port{number} master switch up")
-            host.ip("link set eth0 up")
-            if addresses is not None:
-                host.ip(f"address add {addresses.format(number + 1)} dev eth0")
-        yield found
-    finally:
-        for host in made:
-            host.close()
+from tests.hosts import hosts
 
 
 def agent_on(host, name, *options, listen="0.0.0.0:7946"):
