@@ -59,3 +59,8 @@ def test_each_reported_setting_leaves_detection_and_gossip_unchanged(mode, ignor
         assert [text.partition("=")[0] for text in unused.describe_unused(config)] == [name]
         assert detection(**mode, **{name: value}) == usual, name
     assert detection(**mode, retransmit_mult=20) != usual
+
+
+def test_a_quorum_gives_probe_timeout_a_use():
+    assert describe_unused(Config(name="a", probe_timeout=0.9))
+    assert not describe_unused(Config(name="a", probe_timeout=0.9, quorum=["web-1"]))

@@ -58,6 +58,8 @@ def describe_unused(config: Config) -> list[str]:
         ),
         key=len,
     )
+    if config.quorum:
+        changed.discard("probe_timeout")  # the pings of the lease use it with either detector
     is_evidence = config.detector == "evidence"
     modes = (
         (
