@@ -55,10 +55,14 @@ class KeyWait:
         self._missed.discard(holder.name)
         self._eldest_life = min(self._eldest_life, holder.life)
 
-    def record_failure(self, name: str) -> None:
+    def record_failure(self, peer: Member) -> None:
         """Record that a peer has failed."""
         if self.is_waiting:
-            self._missed.add(name)
+            self._missed.add(peer.name)
+        elif self._host.config.quorum:
+            # No event tells that a known peer has begun to hold keys. If it returns after a
+            # partition, the side that has kept the quorum must not stop as if for an older cluster.
+            self._eldest_life = min(self._eldest_life, peer.life)
 
     def begin(self, now: float) -> None:
         """Start the wait, or start it anew."""

@@ -328,7 +328,7 @@ class Mesh(Feature):
             if must_wait:
                 self._fall_behind()
         elif isinstance(event, MemberFailed):
-            self._key_wait.record_failure(member.name)
+            self._key_wait.record_failure(member)
         if self._is_started:
             self._follow(member.name)
             self._sleep.cancel()
