@@ -6,6 +6,7 @@ from tests.engine.clusters import cluster
 from trio_gossip import Config
 from trio_gossip._model.config import unused
 from trio_gossip._model.config.settings import PROFILES
+from trio_gossip._model.config.unused import describe_unused
 
 MODES = [
     ({}, unused.IGNORED_BY_EVIDENCE | unused.IGNORED_BY_EAGER),
