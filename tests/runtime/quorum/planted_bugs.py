@@ -1,0 +1,61 @@
+"""One bug for each rule of the setting ``quorum``, to show that the histories notice it."""
+
+from trio_gossip._runtime.driver import Driver
+from trio_gossip._runtime.expiring.maps import ExpiringMaps
+from trio_gossip._runtime.jobs.runners import Runners
+from trio_gossip._runtime.readiness import Hold, Readiness
+from trio_gossip._runtime.rpc.client import RpcClient
+from trio_gossip._runtime.state.hold import StateHold
+from trio_gossip.services._quorum import lease
+from trio_gossip.services._quorum.lease import Lease
+
+
+def lease_too_long(patch):
+    patch.setattr(lease, "LEASE_SHARE", 2)
+
+
+def lease_not_read_from_the_clock(patch):
+    patch.setattr(Readiness, "has_lease", lambda readiness: Hold.QUORUM not in readiness)
+
+
+def no_catch_up(patch):
+    patch.setattr(Driver, "_catch_up", lambda *_: None)
+
+
+def siblings_vouch(patch):
+    catch_up = StateHold.catch_up
+    patch.setattr(StateHold, "catch_up", lambda hold, _: catch_up(hold, frozenset()))
+
+
+def no_restoring_delay(patch):
+    patch.setattr(lease, "RESTORING_SHARE", 0)
+
+
+def flush_without_a_lease(patch):
+    patch.setattr(ExpiringMaps, "_check_lease", lambda _: None)
+
+
+def jobs_not_released(patch):
+    readiness_changed = Runners._readiness_changed
+
+    def overlook_lapse(runners):
+        if Hold.QUORUM not in runners._readiness:
+            readiness_changed(runners)
+
+    patch.setattr(Runners, "_readiness_changed", overlook_lapse)
+
+
+def last_candidate_serves(patch):
+    patch.setattr(RpcClient, "needs_current_data", False)
+
+
+def last_member_never_gives_up(patch):
+    patch.setattr(Lease, "_may_be_last", False)
+
+
+def minority_counts_as_majority(patch):
+    def count_any_vote(self, now):
+        latest = max(self._voted_at(machine, now) for machine in self._contacts)
+        self._majority_until = latest + self.seconds
+
+    patch.setattr(Lease, "_count_votes", count_any_vote)

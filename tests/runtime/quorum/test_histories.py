@@ -1,0 +1,40 @@
+"""The promises of the setting ``quorum`` in random histories, which must notice planted bugs."""
+
+import pytest
+
+from tests.runtime.quorum import planted_bugs
+from tests.runtime.quorum.histories import play
+
+CATCHES = [
+    (planted_bugs.lease_too_long, 0, "long_partition", "referee", "unstopped"),
+    (planted_bugs.lease_not_read_from_the_clock, 0, "pause_worker", "referee", "unstopped"),
+    (planted_bugs.no_catch_up, 0, "blocked_healing", "referee", "stale"),
+    (planted_bugs.siblings_vouch, 12, "brief_lapse", "referee", "stale state"),
+    (planted_bugs.no_restoring_delay, 33, "long_partition", "three listed", "stale"),
+    (planted_bugs.flush_without_a_lease, 0, "long_partition", "referee", "confirmed"),
+    (planted_bugs.jobs_not_released, 0, "long_partition", "referee", "two runners"),
+    (planted_bugs.last_candidate_serves, 0, "long_partition", "referee", "answered"),
+    (planted_bugs.last_member_never_gives_up, 0, "long_partition", "referee", "stuck"),
+    (planted_bugs.minority_counts_as_majority, 0, "long_partition", "three listed", "unstopped"),
+]
+"""Each bug, the seed, scene and layout of a history that catches it, and the promise it breaks."""
+
+
+@pytest.mark.history(12, quick=1)
+def test_histories_keep_the_promises(gossip_seed):
+    history = play(gossip_seed)
+    assert not history.broken, "\n".join(history.story)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("plant", "seed", "scene", "layout", "promise"), CATCHES)
+def test_a_history_catches_a_planted_bug(monkeypatch, plant, seed, scene, layout, promise):
+    plant(monkeypatch)
+    assert promise in play(seed, scene, layout).broken
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("seed", "scene", "layout"), sorted({row[1:4] for row in CATCHES}))
+def test_those_histories_keep_the_promises_without_a_bug(seed, scene, layout):
+    history = play(seed, scene, layout)
+    assert not history.broken, "\n".join(history.story)
