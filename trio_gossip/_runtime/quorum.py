@@ -65,12 +65,12 @@ class Quorum(Feature):
                 await trio.sleep_until(self._lease.deadline)
 
     def member_changed(self, event: MemberEvent) -> None:
-        """Ping a new member of a silent host without delay."""
+        """Pass the change on without delay, since a new member may respond for a silent host."""
         self._sleep.cancel()
 
     def contact_changed(self) -> None:
         """Tell the lease whether this member is isolated."""
-        self._lease.set_isolated(self._host.engine.is_isolated, trio.current_time())
+        self._lease.set_isolated(self._host.engine.is_isolated)
         self._sleep.cancel()
 
     def _step(self) -> None:
@@ -91,10 +91,12 @@ class Quorum(Feature):
             host.nursery.start_soon(self._look_up, entry)
         for peer in steps.pings:
             host.nursery.start_soon(self._ping, peer)
-        if steps.is_last:
-            text = "no member responds, but this one has the quorum: it declares them all failed"
+        if steps.lost:
+            text = (
+                "no other host responds, and this one is the referee: their members count as failed"
+            )
             host.remark(Remark("quorum last", text))
-            host.turn(host.engine.fail_peers)
+            host.turn(host.engine.declare_failed, [peer.name for peer in steps.lost])
 
     def _sync_peers(self) -> None:
         """Pass the membership to the lease, if it has changed. A member that has left has none."""
@@ -104,7 +106,7 @@ class Quorum(Feature):
         self._peers_version = engine.version
         self._is_own_by_host = {}
         others = [member for member in engine.members() if member.name != engine.local.name]
-        self._lease.set_peers([] if engine.is_leaving else others, trio.current_time())
+        self._lease.set_peers([] if engine.is_leaving else others)
 
     def _is_own(self, address: str) -> bool:
         """Return whether an IP address is one of this member's host."""
@@ -158,8 +160,16 @@ class Quorum(Feature):
             return ""
         if self._lease.phase is LeasePhase.RESTORING:
             return f"{NO_QUORUM} yet: most of its hosts have only just begun to respond"
-        silent = self.describe_silent_hosts()
-        return f"{NO_QUORUM}: {silent}" if silent else NO_QUORUM
+        if silent := self.describe_silent_hosts():
+            return f"{NO_QUORUM}: {silent}"
+        if self._lease.phase is LeasePhase.STARTING:
+            return f"{NO_QUORUM} yet: it is the referee, and gives other hosts time to reach it"
+        return NO_QUORUM
+
+    @property
+    def is_outvoted(self) -> bool:
+        """Return whether most hosts are silent, so that the lease may not return for long."""
+        return self._lease.phase is LeasePhase.LAPSED
 
     def _log(self) -> None:
         """Log each lapse and its end, and at a limited rate the hosts that are silent meanwhile."""

@@ -65,7 +65,10 @@ async def test_without_a_lease_only_local_work_and_direct_calls_go_on(gossip_net
         with pytest.raises(QuestionRefusedError) as caught:
             await far.ask_any("role=b0", "who", b"")
         assert caught.value.reason == "not ready"
-        with pytest.raises(QuestionRefusedError, match="no owner of the key has caught up"):
+        with pytest.raises(
+            QuestionRefusedError,
+            match="no owner of the key is ready, and this member has no quorum",
+        ):
             await far.ask_owner("key", "who", b"", tag="role=b0")
 
 
@@ -88,10 +91,11 @@ async def test_a_paused_member_is_not_ready_before_any_of_its_tasks_has_run(goss
         await members["a0"].wait_ready()
 
 
-@pytest.mark.parametrize("workers", [(1, 1), pytest.param((1, 6), marks=pytest.mark.long)])
-async def test_a_lone_referee_serves_within_seconds_and_through_the_healing(
-    gossip_network, workers
-):
+@pytest.mark.parametrize(
+    "workers",
+    [(1, 1), *(pytest.param(workers, marks=pytest.mark.long) for workers in [(1, 6), (2, 10)])],
+)
+async def test_a_referee_serves_within_seconds_and_through_the_healing(gossip_network, workers):
     async with site(gossip_network, workers, HOSTS[:1]) as members:
         referee = members["a0"]
         tokens(referee).set("first", b"v")
@@ -101,7 +105,7 @@ async def test_a_lone_referee_serves_within_seconds_and_through_the_healing(
         gossip_network.partition(HOSTS[:1], HOSTS[1:2])
         tokens(referee).set("k", b"v")
         assert await tokens(referee).flush(timeout=10) == ()
-        assert await referee.ask_owner("key", "who", b"") == b"a0"
+        assert await referee.ask_owner("key", "who", b"") in (b"a0", b"a1")
         await gossip_network.run_for(10)
         gossip_network.heal()
         await members["b0"].wait_ready()
@@ -253,3 +257,15 @@ def test_a_last_candidate_without_a_lease_refuses_the_blocking_ask_any():
         with pytest.raises(QuestionRefusedError) as caught:
             member.ask_any("role=web", "who", b"")
     assert caught.value.reason == "not ready"
+
+
+@pytest.mark.history(4, quick=1)
+async def test_a_restarted_referee_that_knows_no_other_host_waits_for_the_data(gossip_network):
+    async with site(gossip_network, (1, 1), HOSTS[:1], join=HOSTS[:1]) as members:
+        tokens(members["b0"]).set("k", b"v")
+        await tokens(members["b0"]).flush()
+        await gossip_network.crash(members["a0"])
+        await gossip_network.run_for(LEASE)
+        referee = await gossip_network.restart("a0")
+        await referee.wait_ready()
+        assert tokens(referee).get("k") == b"v"

@@ -7,14 +7,16 @@ import pytest
 
 from trio_gossip import Address, Config, Member, MemberState
 from trio_gossip.services._quorum.lease import RETRY_PINGS_MAX, Lease, LeasePhase, shortest_silence
+from trio_gossip.services._quorum.roll_call import FIRST_CALL_PINGS_MAX
 
 SILENCE = 4.0
 LEASE = 3.0
 
 
 def member(name):
-    """Return a member whose host is the first letter of its name."""
-    return Member(name, Address(name[0], 7946), MemberState.ALIVE, 1)
+    """Return a member whose host is the first letter of its name. A final ``?`` means suspect."""
+    state = MemberState.SUSPECT if name.endswith("?") else MemberState.ALIVE
+    return Member(name.rstrip("?"), Address(name[0], 7946), state, 1)
 
 
 class Run:
@@ -28,12 +30,12 @@ class Run:
         self.pings = []
         self.lookups = []
         self.grants = []
-        self.last_at = None
+        self.lost = None
         self.set_peers(*peers)
         self.run(0)
 
     def set_peers(self, *names):
-        self.lease.set_peers([member(name) for name in names], self.now)
+        self.lease.set_peers([member(name) for name in names])
 
     def run(self, seconds):
         end = self.now + seconds
@@ -51,8 +53,8 @@ class Run:
         steps = self.lease.advance(self.now)
         if steps.witnesses is not None:
             self.grants.append(set(steps.witnesses))
-        if steps.is_last:
-            self.last_at = self.now
+        if steps.lost:
+            self.lost = self.now, [peer.name for peer in steps.lost]
             self.set_peers()
         for entry in steps.lookups:
             self.lookups.append(entry)
@@ -71,7 +73,7 @@ class Run:
 @pytest.mark.parametrize(
     ("entries", "peers", "serves"),
     [
-        ("a", [], True),
+        ("a", ["b1"], True),
         ("b", ["b1"], True),
         ("b", ["a1", "c1"], False),
         ("ab", [], False),
@@ -89,7 +91,7 @@ def test_more_than_half_of_the_hosts_have_to_respond(entries, peers, serves):
 
 def test_a_lease_counts_from_the_ping_and_not_from_its_ack():
     run = Run("b", [])
-    run.lease.set_peers([member("b1")], 0.0)
+    run.lease.set_peers([member("b1")])
     run.lease.acked(member("b1"), sent_at=0.0)
     run.lease.advance(0.4)
     assert run.lease.ends_at == LEASE
@@ -185,6 +187,15 @@ def test_a_first_majority_counts_at_once_unless_the_member_may_have_been_declare
     assert run.serves == serves_at_once
 
 
+@pytest.mark.parametrize("neighbours", [[], ["a1"]])
+def test_a_new_referee_gives_other_hosts_one_lease_to_reach_it(neighbours):
+    run = Run("a", neighbours)
+    run.run(LEASE - 0.01)
+    assert not run.serves
+    run.run(0.01)
+    assert run.serves
+
+
 # -- names -------------------------------------------------------------------------------------
 
 
@@ -237,58 +248,87 @@ def test_each_silent_entry_is_named_with_its_cause():
     }
 
 
-# -- the last member ---------------------------------------------------------------------------
+# -- a referee that loses the other hosts ------------------------------------------------------
 
 
-def isolated(entries="a", silent=("b1", "b2")):
-    run = Run(entries, ["b1", "b2"])
+def suspecting(entries="a", silent=("b1", "b2")):
+    run = Run(entries, ["a1", "b1", "b2"])
     run.run(10)
     run.silent = set(silent)
-    run.lease.set_isolated(True, run.now)
+    run.set_peers("a1", "b1?", "b2")
     return run
 
 
-def test_an_isolated_referee_gives_its_peers_up_once_their_leases_have_ended():
-    run = isolated()
+def test_a_referee_gives_the_other_hosts_up_once_their_leases_have_ended():
+    run = suspecting()
     run.run(60)
-    assert run.last_at == 10 + SILENCE
+    assert run.lost == (10 + SILENCE, ["b1", "b2"])
 
 
-def test_a_member_without_a_lease_gives_nobody_up():
-    run = isolated("b")
+def test_an_isolated_referee_needs_no_suspect_to_give_the_other_hosts_up():
+    run = Run("a", ["b1"])
+    run.silent = {"b1"}
+    run.lease.set_isolated(True)
     run.run(60)
-    assert run.last_at is None
+    assert run.lost == (SILENCE, ["b1"])
 
 
-def test_an_ack_keeps_a_referee_from_giving_up_although_the_detector_reports_isolation():
-    run = isolated(silent=["b1"])
+def test_a_referee_without_a_suspect_pings_nobody():
+    run = Run("a", ["a1", "b1"])
+    run.pings.clear()
     run.run(60)
-    assert run.last_at is None
+    assert (run.pings, run.lost) == ([], None)
 
 
-def test_the_end_of_isolation_keeps_a_referee_from_giving_up():
-    run = isolated()
-    run.run(SILENCE - 0.1)
-    run.lease.set_isolated(False, run.now)
+def test_a_member_with_a_lease_from_other_hosts_leaves_suspects_to_the_detector():
+    run = Run("ab", ["b1", "c1?"])
+    run.silent = {"c1"}
     run.run(60)
-    assert run.last_at is None
+    assert "c1" not in run.pings
+    assert run.lost is None
 
 
-def test_a_peer_that_returns_is_not_given_up_for_the_earlier_silence():
-    run = isolated()
-    run.run(30)
-    run.set_peers("b1")
+@pytest.mark.parametrize("size", [2, 100])
+def test_one_ack_keeps_a_referee_from_giving_up(size):
+    names = [f"b{number}" for number in range(size)]
+    run = Run("a", [*names[1:], "b0?"])
+    run.silent = set(names[:-1])
+    run.run(20)
+    assert run.lost is None
+
+
+def test_one_suspect_among_many_costs_few_pings():
+    run = Run("a", [*(f"b{number}" for number in range(1, 100)), "b0?"])
+    run.silent = {"b0"}
+    run.pings.clear()
+    run.run(4)
+    assert len(run.pings) <= 16 * FIRST_CALL_PINGS_MAX
+
+
+def test_a_suspicion_that_is_dropped_without_an_ack_does_not_end_the_roll_call():
+    run = suspecting()
+    run.run(1)
+    run.set_peers("a1", "b1", "b2")
     run.run(60)
-    assert run.last_at == 40 + SILENCE
+    assert run.lost == (10 + SILENCE, ["b1", "b2"])
+
+
+def test_a_peer_that_appears_is_not_given_up_for_the_earlier_silence():
+    run = suspecting(silent=["b1", "b2", "b3"])
+    run.run(3)
+    run.set_peers("a1", "b1?", "b2", "b3")
+    run.run(60)
+    assert run.lost == (13 + SILENCE, ["b1", "b2", "b3"])
 
 
 def test_silence_during_a_pause_does_not_count():
-    run = isolated()
+    run = suspecting()
+    run.run(1)
     run.now += 100
     run.run(LEASE / 2 + SILENCE - 0.1)
-    assert run.last_at is None
+    assert run.lost is None
     run.run(1)
-    assert run.last_at is not None
+    assert run.lost is not None
 
 
 @pytest.mark.parametrize("seed", range(20))

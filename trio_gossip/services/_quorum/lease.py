@@ -10,6 +10,8 @@ Invariants:
   holder.
 - Any two majorities share a host. So a member that regains its lease finds what it has missed on
   one of the hosts that respond to it. The members that respond for them are its *witnesses*.
+- If the member's own host is the only one listed, it is the *referee*. Every lease on another host
+  then comes from this one.
 """
 
 from __future__ import annotations
@@ -21,6 +23,7 @@ from typing import TYPE_CHECKING, Final
 import attrs
 
 from trio_gossip.services._quorum.hosts import ListedHosts, Resolution
+from trio_gossip.services._quorum.roll_call import RollCall
 
 if TYPE_CHECKING:
     import random
@@ -81,14 +84,13 @@ class Steps:
         pings: The members to ping. Pass each ack to :meth:`Lease.acked`.
         witnesses: None, unless the lease has just been granted. The member must then fetch the
             data of these peers before it serves.
-        is_last: Whether nobody responds to this member although it holds its lease. All other
-            leases have ended then, so it can declare its peers failed.
+        lost: The members to declare failed. Only a referee names any; see :class:`RollCall`.
     """
 
     lookups: Sequence[str]
     pings: Sequence[Member]
     witnesses: frozenset[str] | None
-    is_last: bool
+    lost: Sequence[Member]
 
 
 @attrs.define
@@ -139,7 +141,6 @@ class Lease:
     ) -> None:
         self.seconds = LEASE_SHARE * silence
         self.phase = LeasePhase.STARTING
-        self._silence = silence
         self._is_own = is_own
         self._rng = rng
         self._hosts = ListedHosts(entries, is_own)
@@ -150,10 +151,7 @@ class Lease:
         self._advanced_at = now
         self._majority_until = -math.inf
         """When the responses so far cease to be a majority."""
-        self._unanswered_since = math.inf
-        """Since when this member has been isolated and has had no ack, or infinity."""
-        self._called_out_at = -math.inf
-        """When it last pinged any peers because it is isolated."""
+        self._roll_call = RollCall(silence, RETRY_SHARE * self.seconds, rng)
 
     @property
     def ends_at(self) -> float:
@@ -171,25 +169,24 @@ class Lease:
         }
         self._place_peers()
 
-    def set_peers(self, peers: Sequence[Member], now: float) -> None:
+    def set_peers(self, peers: Sequence[Member]) -> None:
         """Record the other active members."""
-        # A peer that has just appeared may hold a lease, although no probe has reached it yet.
-        if {peer.name for peer in peers} - {peer.name for peer in self._peers}:
-            self._unanswered_since = max(self._unanswered_since, now)
         self._peers = peers
         self._place_peers()
 
     def _place_peers(self) -> None:
         for machine, contact in self._contacts.items():
             contact.peers = [peer for peer in self._peers if self._runs_on(peer, machine)]
+        remote = [peer for peer in self._peers if not self._is_own(peer.address.host)]
+        self._roll_call.set_peers(remote)
 
-    def set_isolated(self, is_isolated: bool, now: float) -> None:
+    def set_isolated(self, is_isolated: bool) -> None:
         """Record the start or the end of this member's isolation."""
-        self._unanswered_since = now if is_isolated else math.inf
+        self._roll_call.is_isolated = is_isolated
 
     def acked(self, peer: Member, sent_at: float) -> None:
         """Record that a peer has acked the ping that was sent at ``sent_at``."""
-        self._unanswered_since = max(self._unanswered_since, sent_at)
+        self._roll_call.acked(peer)
         for machine, contact in self._contacts.items():
             if self._runs_on(peer, machine) and sent_at > contact.acked_at:
                 contact.acked_at = sent_at
@@ -209,18 +206,20 @@ class Lease:
         self._advanced_at = now
         self._count_votes(now)
         is_granted = self._grant(now)
+        # Silence during a lapse proves nothing, because this process may have been paused.
+        self._roll_call.advance(now, may_run=self._is_referee and self.phase is LeasePhase.HELD)
         return Steps(
             lookups=self._start_lookups(now),
-            pings=[*self._ping_hosts(now), *self._call_out(now)],
+            pings=[*self._ping_hosts(now), *self._roll_call.take_pings(now)],
             witnesses=self._witnesses(now) if is_granted else None,
-            is_last=now >= self._last_at,
+            lost=self._roll_call.lost(now),
         )
 
     @property
     def deadline(self) -> float:
         """Return the time at which :meth:`advance` is due."""
         renewal_at = self._advanced_at + RENEWAL_SHARE * self.seconds  # this host's own vote
-        times = [renewal_at, self._phase_ends_at, self._last_at, self._call_out_at]
+        times = [renewal_at, self._phase_ends_at, self._roll_call.deadline]
         for machine, contact in self._contacts.items():
             times.append(self._ping_at(machine, contact))
             times += [self._lookup_at(entry, machine) for entry in machine.entries]
@@ -239,13 +238,18 @@ class Lease:
     def _restored_at(self) -> float:
         return self._phase_began_at + RESTORING_SHARE * self.seconds
 
+    @property
+    def _is_referee(self) -> bool:
+        return all(machine.is_own for machine in self._contacts)
+
     def _enter(self, phase: LeasePhase, now: float) -> None:
         self.phase = phase
         self._phase_began_at = now
 
     def _notice_lapse(self, now: float) -> None:
         if self.phase is LeasePhase.STARTING:
-            is_over = now >= self._phase_ends_at
+            # A referee needs no ack, so its start ends in `_grant`.
+            is_over = now >= self._phase_ends_at and not self._is_referee
         else:
             is_over = self.phase is not LeasePhase.LAPSED and now >= self._majority_until
         if is_over:
@@ -266,6 +270,11 @@ class Lease:
     def _grant(self, now: float) -> bool:
         """Move towards ``HELD`` if there is a majority, and return whether that is reached now."""
         if self.phase is LeasePhase.HELD or now >= self._majority_until:
+            return False
+        # A referee that has restarted is a majority by itself, but the data is on the other hosts.
+        # They keep trying to reach it, and get the length of a lease to do so.
+        knows_no_other_host = self._is_referee and not self._roll_call.peers
+        if knows_no_other_host and self.is_new(now):
             return False
         if self.phase is LeasePhase.LAPSED:
             self._enter(LeasePhase.RESTORING, now)
@@ -326,33 +335,6 @@ class Lease:
         for entry in due:
             self._hosts.start_lookup(entry)
         return due
-
-    # -- the last member ------------------------------------------------------------------
-
-    @property
-    def _may_be_last(self) -> bool:
-        """Return whether this member is isolated, and yet holds its lease and lists peers."""
-        is_isolated = self._unanswered_since < math.inf
-        return is_isolated and self.phase is LeasePhase.HELD and bool(self._peers)
-
-    @property
-    def _last_at(self) -> float:
-        """Return when the leases of all other members are certain to have ended."""
-        if not self._may_be_last:
-            return math.inf
-        # Silence during a lapse proves nothing, because this process may have been paused.
-        return max(self._unanswered_since, self._phase_began_at) + self._silence
-
-    @property
-    def _call_out_at(self) -> float:
-        return self._called_out_at + RETRY_SHARE * self.seconds if self._may_be_last else math.inf
-
-    def _call_out(self, now: float) -> list[Member]:
-        """Ping any peers while isolated, since the detector is slow to notice a healing then."""
-        if now < self._call_out_at:
-            return []
-        self._called_out_at = now
-        return self._draw(self._peers)
 
     # -- reports --------------------------------------------------------------------------
 
