@@ -135,6 +135,9 @@ class Judge:
     def has_healing_verdict(self, worker, other, since):
         """Return whether a healing has made a worker drop one that is within its reach."""
         failed_at = worker.failures.get(other.name, -math.inf)
+        entry = worker.member.member(other.name)
+        if failed_at == -math.inf and entry is not None and not entry.is_active:
+            failed_at = trio.current_time()  # the event of this instant has not been read yet
         is_after_healing = self.healed_at <= failed_at <= self.healed_at + VERDICT_SECONDS
         is_in_force = failed_at >= since or not worker.knows(other)
         return self.healed_at > -math.inf and is_after_healing and is_in_force
