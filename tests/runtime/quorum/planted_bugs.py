@@ -8,6 +8,7 @@ from trio_gossip._runtime.rpc.client import RpcClient
 from trio_gossip._runtime.state.hold import StateHold
 from trio_gossip.services._quorum import lease
 from trio_gossip.services._quorum.lease import Lease
+from trio_gossip.services._quorum.roll_call import RollCall
 
 
 def lease_too_long(patch):
@@ -50,7 +51,8 @@ def last_candidate_serves(patch):
 
 
 def last_member_never_gives_up(patch):
-    patch.setattr(Lease, "_may_be_last", False)
+    advance = RollCall.advance
+    patch.setattr(RollCall, "advance", lambda call, now, may_run: advance(call, now, may_run=False))
 
 
 def minority_counts_as_majority(patch):

@@ -9,7 +9,7 @@ CATCHES = [
     (planted_bugs.lease_too_long, 0, "long_partition", "referee", "unstopped"),
     (planted_bugs.lease_not_read_from_the_clock, 0, "pause_worker", "referee", "unstopped"),
     (planted_bugs.no_catch_up, 0, "blocked_healing", "referee", "stale"),
-    (planted_bugs.siblings_vouch, 12, "brief_lapse", "referee", "stale state"),
+    (planted_bugs.siblings_vouch, 44, "brief_lapse", "referee", "stale state"),
     (planted_bugs.no_restoring_delay, 33, "long_partition", "three listed", "stale"),
     (planted_bugs.flush_without_a_lease, 0, "long_partition", "referee", "confirmed"),
     (planted_bugs.jobs_not_released, 0, "long_partition", "referee", "two runners"),
