@@ -16,6 +16,8 @@ from trio_gossip._process.gil import CALM_SECONDS, SHORT_INTERVAL, GilWatch
 
 DEFAULT = 0.005
 
+needs_gil = pytest.mark.skipif(not gil.has_gil(), reason="needs a GIL")
+
 
 @pytest.fixture(autouse=True)
 def default_interval():
@@ -29,6 +31,7 @@ def has_interval(seconds):
     return sys.getswitchinterval() == pytest.approx(seconds, rel=0.01)
 
 
+@needs_gil
 def test_the_interval_is_short_from_the_first_starvation_until_the_threads_are_calm(caplog):
     watch = GilWatch()
     watch.check(0, seconds=3, used=0.3)
@@ -47,6 +50,7 @@ def test_a_pause_and_threads_that_do_no_harm_change_nothing(seconds, used):
 
 
 @pytest.mark.parametrize(("chosen", "expected"), [(DEFAULT, SHORT_INTERVAL), (0.05, 0.05)])
+@needs_gil
 def test_lasting_starvation_is_logged_once_and_a_chosen_interval_is_kept(caplog, chosen, expected):
     sys.setswitchinterval(chosen)
     watch = GilWatch()
@@ -79,6 +83,7 @@ def test_the_members_own_work_does_not_count(monkeypatch):
 
 
 @pytest.mark.sockets
+@needs_gil
 def test_a_starved_member_shortens_the_interval_until_it_stops(monkeypatch):
     shortened = threading.Event()
     monkeypatch.setattr(gil, "CHECK_SECONDS", 0.001)
@@ -91,6 +96,7 @@ def test_a_starved_member_shortens_the_interval_until_it_stops(monkeypatch):
     assert has_interval(DEFAULT)
 
 
+@needs_gil
 def test_the_interval_is_shortened_within_a_pass_of_the_loop_that_does_not_end(monkeypatch):
     monkeypatch.setattr(gil, "CHECK_SECONDS", 0.01)
     monkeypatch.setattr(gil, "LATE_SECONDS", 0.01)
@@ -131,6 +137,7 @@ def test_a_condition_is_polled_without_waking_trio(monkeypatch):
     assert threads == ["trio-gossip-watch"] * 3
 
 
+@needs_gil
 def test_a_resting_watch_notices_when_threads_start_to_compute(monkeypatch):
     monkeypatch.setattr(gil, "CHECK_SECONDS", 0.01)
     monkeypatch.setattr(gil, "LATE_SECONDS", 0.01)
@@ -157,6 +164,7 @@ def test_a_resting_watch_notices_when_threads_start_to_compute(monkeypatch):
 @pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
 @pytest.mark.sockets
 @pytest.mark.long
+@needs_gil
 def test_a_forked_child_gets_the_default_interval_back():
     with start_member("a", "127.0.0.1:0", leave_linger=0) as cluster:
         cluster._thread.watch.check(gil.monotonic(), seconds=3, used=0.3)
@@ -164,3 +172,18 @@ def test_a_forked_child_gets_the_default_interval_back():
             os._exit(not has_interval(DEFAULT))
         assert os.waitpid(child, 0)[1] == 0
         assert has_interval(SHORT_INTERVAL)
+
+
+def test_the_interval_stays_until_an_import_switches_the_gil_on(monkeypatch):
+    monkeypatch.setattr(sys, "_is_gil_enabled", lambda: False, raising=False)
+    watch = GilWatch()
+    watch.check(0, seconds=3, used=0.3)
+    assert has_interval(DEFAULT)
+    monkeypatch.setattr(sys, "_is_gil_enabled", lambda: True)
+    watch.check(3, seconds=3, used=0.3)
+    assert has_interval(SHORT_INTERVAL)
+
+
+def test_a_python_that_cannot_be_asked_has_a_gil(monkeypatch):
+    monkeypatch.delattr(sys, "_is_gil_enabled", raising=False)
+    assert gil.has_gil()

@@ -17,10 +17,11 @@ import trio
 
 from trio_gossip import open_member
 from trio_gossip._api.blocking.start import open_under_asyncio
-from trio_gossip._process import loop_pauses
-from trio_gossip._process.loop_pauses import Pauser, cpu_alarms
+from trio_gossip._process import gil, loop_pauses
+from trio_gossip._process.loop_pauses import Pauser, alarms_under_gil, cpu_alarms
 
 on_linux = pytest.mark.skipif(sys.platform != "linux", reason="needs CPU timers and signalfd")
+needs_gil = pytest.mark.skipif(not gil.has_gil(), reason="needs a GIL")
 
 
 class Process:
@@ -71,6 +72,7 @@ def process(monkeypatch):
 
 
 @pytest.mark.parametrize(("share", "expected"), [(0.01, 0), (0.5, 0), (1, 1)])
+@needs_gil
 def test_only_a_saturated_loop_pauses_and_it_never_has_a_second_timer(process, share, expected):
     process.member_used = 1
     process.spend(3600, share=0)
@@ -79,6 +81,7 @@ def test_only_a_saturated_loop_pauses_and_it_never_has_a_second_timer(process, s
     assert process.sleeps == len(process.timers) == expected
 
 
+@needs_gil
 def test_a_saturated_loop_sleeps_only_until_the_member_is_done(process):
     process.alarm(share=1)
     process.run(50, share=1)
@@ -88,12 +91,14 @@ def test_a_saturated_loop_sleeps_only_until_the_member_is_done(process):
     assert process.sleeps == 4
 
 
+@needs_gil
 def test_a_member_that_is_never_done_does_not_stop_the_loop(process):
     process.member_used, process.needed = 1, 1000
     process.alarm(share=1)
     assert process.sleeps == loop_pauses._SLEEPS_PER_PAUSE
 
 
+@needs_gil
 def test_a_loop_that_rests_has_no_timer_until_it_is_saturated_again(process):
     process.alarm(share=1)
     process.run(1, share=0.3)
@@ -102,6 +107,7 @@ def test_a_loop_that_rests_has_no_timer_until_it_is_saturated_again(process):
     assert process.timers
 
 
+@needs_gil
 def test_alarms_pause_a_loop_whose_timer_never_fires_as_under_freezegun(process):
     process.alarm(share=1)
     process.member_used = 1
@@ -109,6 +115,7 @@ def test_alarms_pause_a_loop_whose_timer_never_fires_as_under_freezegun(process)
     assert process.sleeps == 1
 
 
+@needs_gil
 def test_the_timer_ends_with_the_members_thread(process):
     process.alarm(share=1)
     process.member_used = None
@@ -212,6 +219,7 @@ def sleepers(monkeypatch):
 
 @on_linux
 @pytest.mark.sockets
+@needs_gil
 def test_a_loop_pauses_for_a_member_that_cannot_run_at_all(sleepers):
     async def main():
         async with open_member("a", "127.0.0.1:0", leave_linger=0) as cluster:
@@ -228,6 +236,7 @@ def test_a_loop_pauses_for_a_member_that_cannot_run_at_all(sleepers):
 
 @on_linux
 @pytest.mark.sockets
+@needs_gil
 def test_a_loop_also_pauses_while_its_member_joins_and_drains(sleepers):
     paused = []
 
@@ -253,3 +262,51 @@ def test_a_loop_also_pauses_while_its_member_joins_and_drains(sleepers):
 
     asyncio.run(main())
     assert paused == ["join", "drain"]
+
+
+@pytest.fixture
+def switch_gil(monkeypatch):
+    """Make the interpreter report that it has no GIL, and return a function that changes that."""
+
+    def switch(*, on):
+        monkeypatch.setattr(sys, "_is_gil_enabled", lambda: on, raising=False)
+
+    switch(on=False)
+    return switch
+
+
+def test_a_saturated_loop_does_not_pause_without_a_gil(process, switch_gil):
+    process.member_used = 1
+    process.alarm(share=1)
+    assert process.sleeps == 0
+    assert not process.timers
+
+
+@on_linux
+@pytest.mark.sockets
+def test_the_alarms_and_pauses_begin_only_when_an_import_switches_the_gil_on(
+    sleepers, switch_gil, monkeypatch
+):
+    monkeypatch.setattr(gil, "CHECK_SECONDS", 0.005)
+    monkeypatch.setattr(gil, "LATE_SECONDS", 3600)
+    monkeypatch.setattr(loop_pauses, "cpu_alarms", alarms := Mock(wraps=cpu_alarms))
+
+    async def main():
+        async with open_member("a", "127.0.0.1:0", leave_linger=0):
+            alarms.assert_not_called()
+            switch_gil(on=True)
+            await compute_until(lambda: sleepers)
+
+    asyncio.run(main())
+    alarms.assert_called_once()
+
+
+def test_a_gil_that_is_brief_or_comes_after_the_block_starts_no_alarms(switch_gil, monkeypatch):
+    monkeypatch.setattr(loop_pauses, "cpu_alarms", alarms := Mock())
+    loop = SimpleNamespace(call_soon_threadsafe=lambda function: function())
+    waiting = []
+    with alarms_under_gil(loop, Mock(), lambda _, callback: waiting.append(callback)):
+        waiting.pop()()  # the GIL is off again when the loop looks
+    switch_gil(on=True)
+    waiting.pop()()
+    alarms.assert_not_called()

@@ -28,6 +28,7 @@ promises are in ``docs/shutdown_rules.rst``, unless another page is named.
     * Trio's thread cache: a worker that uWSGI has forked can start a member (``frameworks.rst``).
 ``gil``
     * The switch interval: threads that compute do not get the member declared failed.
+    * ``sys._is_gil_enabled``: without a GIL, the interval stays and no loop pauses.
 ``loop_pauses``
     * A blocked SIGURG, a CPU timer and sleeps: calls and messages stay fast in a saturated loop.
 ``quiet_end``

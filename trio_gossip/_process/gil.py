@@ -6,6 +6,7 @@ until peers declare the member failed. A shorter interval costs the other thread
 
 The watch has a thread of its own, which is much cheaper to wake than trio's loop. So that thread
 makes the checks that are due every second, and wakes the member only if one finds something.
+Without a GIL it still does that, and still warns of a late member, but leaves the interval alone.
 """
 
 from __future__ import annotations
@@ -53,6 +54,12 @@ _NOT_SHORTENED: Final = math.inf
 _JUST_SHORTENED: Final = -math.inf
 
 
+def has_gil() -> bool:
+    """Return whether the interpreter has a GIL now. Importing an extension can switch it on."""
+    is_gil_enabled: Callable[[], bool] | None = getattr(sys, "_is_gil_enabled", None)
+    return is_gil_enabled is None or is_gil_enabled()  # before Python 3.13 there always is one
+
+
 class _Sample(NamedTuple):
     """A time, and the CPU time that the process had used by then."""
 
@@ -80,7 +87,7 @@ class GilWatch:
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._guard, name="trio-gossip-watch", daemon=True)
         self._conditions: dict[Callable[[], bool], Callable[[], None]] = {}
-        """The conditions that are being polled, each with the function that wakes its task."""
+        """The conditions that are being polled, each with the function to call when it holds."""
 
     async def run(self) -> None:
         """Check the current thread until cancelled."""
@@ -111,11 +118,15 @@ class GilWatch:
                 return
         token = trio.lowlevel.current_trio_token()
         holds = trio.Event()
-        self._conditions[condition] = partial(token.run_sync_soon, holds.set)
+        self.call_when(condition, partial(token.run_sync_soon, holds.set))
         try:
             await holds.wait()
         finally:
             self._conditions.pop(condition, None)
+
+    def call_when(self, condition: Callable[[], bool], callback: Callable[[], None]) -> None:
+        """Call a function once, in the watch's thread, when a condition holds. Does not wait."""
+        self._conditions[condition] = callback
 
     def _is_process_busy(self) -> bool:
         """Return whether the process computes. Until it does, no thread can be starved."""
@@ -151,12 +162,14 @@ class GilWatch:
                 self._shorten()
 
     def _evaluate_conditions(self) -> None:
-        # The watched thread may add or remove a condition at any time.
+        # Another thread may add or remove a condition at any time.
         for condition in self._conditions.copy():
             if condition() and (wake := self._conditions.pop(condition, None)):
                 wake()
 
     def _shorten(self) -> None:
+        if not has_gil():  # the threads do not take turns, so no interval would help
+            return
         if _has_interval(_DEFAULT_INTERVAL):  # an interval that the program has chosen is kept
             sys.setswitchinterval(SHORT_INTERVAL)
             self._restore_at = _JUST_SHORTENED

@@ -18,6 +18,7 @@ from collections.abc import Callable, Generator
 from contextlib import ExitStack, contextmanager, suppress
 from typing import Final
 
+from trio_gossip._process.gil import has_gil
 from trio_gossip._util.logs import get_logger
 from trio_gossip._util.real_clock import monotonic, unpatched_time
 
@@ -53,6 +54,8 @@ class Pauser:
         """Pause while the member has work, and check again soon, if the loop is saturated."""
         # An alarm replaces the timer instead of relying on it: under freezegun it may never fire.
         self._cancel_timer()
+        if not has_gil():  # Python also switches it on just for the import of an extension
+            return
         used = unpatched_time.thread_time() - self._used_at_check
         if used > _SATURATED_SHARE * (monotonic() - self._checked_at):
             with suppress(OSError):  # the member's thread has ended, or this is a forked child
@@ -68,6 +71,39 @@ class Pauser:
                 return
             self._member_time_seen = member_time
             unpatched_time.sleep(_SLEEP_SECONDS)
+
+
+@contextmanager
+def alarms_under_gil(
+    loop: AbstractEventLoop,
+    callback: Callable[[], None],
+    call_when: Callable[[Callable[[], bool], Callable[[], None]], None],
+) -> Generator[None]:
+    """Run :func:`cpu_alarms` during a block, from the moment at which the interpreter has a GIL.
+
+    ``call_when`` works like :meth:`.GilWatch.call_when`, so waiting for a GIL never wakes the loop.
+    """
+    alarms = ExitStack()
+    has_block_ended = False
+
+    def start() -> None:
+        if has_block_ended:
+            return
+        if has_gil():
+            alarms.enter_context(cpu_alarms(loop, callback))
+        else:
+            call_when(has_gil, start_soon)
+
+    def start_soon() -> None:
+        with suppress(RuntimeError):  # the loop is closed
+            loop.call_soon_threadsafe(start)
+
+    with alarms:
+        start()
+        try:
+            yield
+        finally:
+            has_block_ended = True
 
 
 @contextmanager
