@@ -43,8 +43,8 @@ class Hold(Enum):
     EXPIRING = auto()
 
 
-_CATCHING_UP: Final = (Hold.QUORUM, Hold.JOINING, Hold.STORE, Hold.STATE, Hold.EXPIRING)
-"""The holds of a member that may lack data. One that is joining does not know yet what it lacks."""
+_CATCHING_UP: Final = (Hold.QUORUM, Hold.STORE, Hold.STATE, Hold.EXPIRING)
+"""The holds of a member that knows that it may lack data."""
 
 
 class Readiness(Feature):
@@ -66,6 +66,8 @@ class Readiness(Feature):
         self._holds: dict[Hold, str] = {}
         """The holds that apply, each with the sentence that explains it to an operator."""
         self._changed = trio.lowlevel.ParkingLot()
+        self._has_found_cluster = False
+        """Whether the join that holds this member back has reached an established peer."""
         self._established_at: float | None = trio.current_time()
 
     def __contains__(self, hold: Hold) -> bool:
@@ -94,7 +96,17 @@ class Readiness(Feature):
     @property
     def is_catching_up(self) -> bool:
         """Return whether the member may lack shared state or expiring keys that exist elsewhere."""
-        return any(hold in self._holds for hold in _CATCHING_UP)
+        return self.is_searching or any(hold in self._holds for hold in _CATCHING_UP)
+
+    @property
+    def is_searching(self) -> bool:
+        """Return whether the member has yet to find its cluster, and so to learn what it lacks."""
+        return Hold.JOINING in self._holds and not self._has_found_cluster
+
+    def record_cluster_found(self) -> None:
+        """Record that the member has joined an established peer. That does not make it ready."""
+        self._has_found_cluster = True
+        self._notify()
 
     @property
     def cause(self) -> str | None:
@@ -129,6 +141,9 @@ class Readiness(Feature):
             self._established_at = None
         elif self._established_at is None:
             self._established_at = trio.current_time()
+        self._notify()
+
+    def _notify(self) -> None:
         for listener in self.listeners:
             listener()
         self._changed.unpark_all()

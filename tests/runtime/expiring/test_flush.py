@@ -156,3 +156,38 @@ async def test_a_timeout_must_be_a_number(gossip_network, seconds, error):
     async with gossip_network.cluster("a") as a:
         with pytest.raises(error, match="timeout"):
             await keys(a).flush(timeout=seconds)
+
+
+ALONE = "flush confirms writes that only this member has"
+
+
+async def test_the_first_flush_after_the_peers_have_vanished_warns(gossip_network, caplog):
+    async with gossip_network.clusters("a", "b") as (a, _):
+        await write(a, "first")
+        for times in (1, 2):
+            with gossip_network.isolate("b"):
+                await a.wait_member("b", state=MemberState.FAILED)
+                assert await write(a, "second") == ()
+                assert await write(a, "third") == ()
+                assert caplog.text.count(ALONE) == times
+            await gossip_network.wait_agreed()
+
+
+@pytest.mark.parametrize("end", ["leave", "crash", "quorum"])
+async def test_a_member_that_knows_why_it_is_alone_flushes_without_a_warning(
+    gossip_network, caplog, end
+):
+    quorum = ["a"] if end == "quorum" else []
+    async with gossip_network.clusters("a", "b", quorum=quorum) as (a, b):
+        await a.wait_ready()
+        await write(a, "first")
+        if end == "leave":
+            await b.leave()
+        elif end == "crash":
+            await gossip_network.crash("b")
+        else:
+            gossip_network.isolate("b")
+        await gossip_network.run_for(10)
+        assert len(a.members()) == 1
+        assert await write(a, "second") == ()
+        assert ALONE not in caplog.text

@@ -13,6 +13,7 @@ from trio_gossip._runtime.expiring.mesh import Mesh
 from trio_gossip._runtime.expiring.skipping import skipped_peers
 from trio_gossip._runtime.readiness import Hold
 from trio_gossip._runtime.state.watch import StateChange
+from trio_gossip._util.logs import get_logger
 from trio_gossip.services._expiring.channels import MemberReport
 from trio_gossip.services._expiring.patience import PeerStanding
 from trio_gossip.services._expiring.rows import (
@@ -31,10 +32,13 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from trio_gossip._runtime.drain import Draining
+    from trio_gossip._runtime.history import History
     from trio_gossip._runtime.host import Host
     from trio_gossip._runtime.readiness import Readiness
     from trio_gossip._runtime.state.watch import StateChanges, StateChangesRegistry
     from trio_gossip.services._expiring.replica import Changed, Usage
+
+logger = get_logger("trio_gossip.driver")
 
 TTL_SECONDS_MAX: Final = 3650 * 86_400
 """Maximum ttl of an expiring map, which is ten years. A longer one raises an error."""
@@ -65,10 +69,13 @@ class ExpiringMaps:
         readiness: Readiness,
         draining: Draining,
         watchers: StateChangesRegistry,
+        *,
+        history: History,
     ) -> None:
         self._host = host
         self._wall = wall
         self._watchers = watchers
+        self._history = history
         mesh = Mesh(host, wall, readiness, self._publish)
         self.mesh = mesh
         self._replica = mesh.replica
@@ -210,6 +217,8 @@ class ExpiringMaps:
         self._check_lease()  # it may have ended during the last wait
         if not is_saved:
             return (host.config.name,)
+        if not senders:
+            self._warn_of_lone_flush()
         return tuple(sorted(sender.peer for sender in senders if sender.confirmed < mark))
 
     async def _wait_for_peers(self, mark: int) -> None:
@@ -226,6 +235,19 @@ class ExpiringMaps:
             if host.engine.is_leaving:
                 raise LocalProtocolError("this member has left the cluster")
             await self.mesh.progress.park()
+
+    def _warn_of_lone_flush(self) -> None:
+        """Warn at the first flush without peers, if the last of them may still be running."""
+        vanished = self._history.silent
+        # With a quorum, the lease shows that this member is not the one that is cut off.
+        may_be_cut_off = vanished is not None and not self._host.config.quorum
+        if may_be_cut_off and self._host.engine.active == 1 and not self.mesh.has_warned_alone:
+            self.mesh.has_warned_alone = True
+            logger.warning(
+                "flush confirms writes that only this member has, because its peers have vanished"
+                " (last: %s); if this member is only cut off, they do not see these writes",
+                vanished,
+            )
 
     def _check_lease(self) -> None:
         """Raise PeerUnreachableError if other members may be serving without this one."""

@@ -80,6 +80,7 @@ class Mesh(Feature):
         senders: The connection to each active peer that can hold the maps, open or not.
         progress: Woken when a connection has made progress, or has ended.
         incapable: The active peers that cannot hold the maps, while these are in use.
+        has_warned_alone: Whether a flush has warned of having no peer, since the last one joined.
         is_stored: Returns whether a working store keeps the maps.
         save: Saves the changes so far and returns whether that worked; None without a store.
     """
@@ -104,6 +105,7 @@ class Mesh(Feature):
         self.senders: dict[str, Sender] = {}
         self.progress = trio.lowlevel.ParkingLot()
         self.incapable: set[str] = set()
+        self.has_warned_alone = False
         self.is_stored: Callable[[], bool] = lambda: False
         self.save: Callable[[], Awaitable[bool]] | None = None
         self._intake = Intake(host.bump)
@@ -322,6 +324,8 @@ class Mesh(Feature):
         """Wait for the keys of a cluster that this member is new to, and follow its peers."""
         member = event.member
         is_active_peer = member.is_active and member.name != self._host.engine.local.name
+        if is_active_peer:
+            self.has_warned_alone = False
         if is_active_peer and supports(member, EXPIRING_IN_USE):
             must_wait = self._must_wait_for(event)
             self._key_wait.record_holder(member)

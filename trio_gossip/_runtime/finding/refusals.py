@@ -31,7 +31,7 @@ ESTABLISHED: Final = "trio-gossip established"
 """Name of the built-in RPC handler that says whether a member has found or founded its cluster."""
 
 PEERS_ASKED: Final = 3
-"""Number of its oldest peers that a refused member asks whether they are ready."""
+"""Number of its oldest peers that a refused or joining member asks whether they are established."""
 
 ASKERS_MAX: Final = 1024
 """Maximum number of these questions that a member handles concurrently. It refuses more as busy."""
@@ -67,7 +67,7 @@ class RefusalJudge:
         is_supported = self._is_established
         # The peers are asked only if their answer can change the standing.
         if not is_supported and (refusal is not None or finding.wait_seconds(now) > 0):
-            is_supported = await self._has_ready_peer()
+            is_supported = await self.has_established_peer()
 
         reported = finding.standing if finding.advice else None
         finding.judge(refusal, now, is_supported=is_supported)
@@ -88,8 +88,8 @@ class RefusalJudge:
     async def _respond(self, _: Question) -> bytes:
         return b"yes" if self._is_established else b""
 
-    async def _has_ready_peer(self) -> bool:
-        """Ask the oldest peers concurrently, and return as soon as one says that it is ready."""
+    async def has_established_peer(self) -> bool:
+        """Ask the oldest peers concurrently, and return as soon as one says it is established."""
         host = self._host
         found = False
 

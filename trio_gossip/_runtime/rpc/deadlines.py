@@ -20,6 +20,7 @@ class Deadline:
     Attributes:
         is_counted: Whether the timeout has been counted. A call may wait at several members.
         unresponsive: The member that owed a response when the deadline passed.
+        explain: If set, returns a likely cause of the timeout for its message, or an empty string.
     """
 
     def __init__(self, name: str, seconds: float) -> None:
@@ -28,10 +29,13 @@ class Deadline:
         self.at = trio.current_time() + seconds
         self.is_counted = False
         self.unresponsive: str | None = None
+        self.explain: Callable[[], str] | None = None
 
     def error(self) -> CallTimeoutError:
         """Return the error for the caller."""
-        return CallTimeoutError(f"the call {self._name!r} did not end within {self.seconds:g} s")
+        text = f"the call {self._name!r} did not end within {self.seconds:g} s"
+        cause = "" if self.explain is None else self.explain()
+        return CallTimeoutError(f"{text}: {cause}" if cause else text)
 
     async def limit(self, call: Awaitable[bytes]) -> bytes:
         """Await a call, and raise CallTimeoutError at the deadline."""
