@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip.codec import DecodeError
 from trio_gossip.codec._native import fields
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from trio_gossip._model.errors import PeerUnreachableError
     from trio_gossip.services._rpc.items import Inlet
 
@@ -18,6 +20,22 @@ NESTING: Final = ContextVar("nesting depth of calls", default=0)
 
 INLET: Final[ContextVar[Inlet | None]] = ContextVar("inlet of a stream", default=None)
 """Set while this task makes a streaming call. It covers all attempts of that call."""
+
+
+class Attempt(NamedTuple):
+    """An attempt of a call that is about to be sent; see :meth:`.RpcClient.start_call`."""
+
+    member: str
+    name: str
+    has_choice: bool
+    is_for_owner: bool
+    waits_for_slot: bool
+
+
+CHECK_ATTEMPT: Final[ContextVar[Callable[[Attempt], None] | None]] = ContextVar(
+    "check of each attempt", default=None
+)
+"""If set, it sees each attempt of this task's call, and may fail that attempt by raising."""
 
 
 def may_retry(error: PeerUnreachableError, *, again: bool) -> bool:
