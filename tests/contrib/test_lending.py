@@ -219,3 +219,18 @@ def test_a_worker_without_clients_hears_acknowledgements(start, options):
         assert await calling == "yes"
 
     run(test)
+
+
+@pytest.mark.long
+def test_an_adapters_wait_at_the_stop_of_its_loop_logs_no_warning(caplog):
+    async def send():
+        cluster = await exits.enter_async_context(new_member())
+        await site.adapter.start(cluster)
+        await site.adapter.emit("price", 3)
+
+    site = SocketIO()
+    exits = AsyncExitStack()
+    with asyncio.Runner() as runner:
+        runner.run(send())  # the loop stops while the member is running
+        runner.run(exits.aclose())
+    assert "holds up" not in caplog.text

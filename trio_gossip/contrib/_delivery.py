@@ -14,6 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip import LocalProtocolError
+from trio_gossip._api.blocking.own_loop import blocking_deliberately
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -53,7 +54,8 @@ class Delivery:
     def wait_for_loop(self) -> None:
         """Wait on behalf of a loop, which has to register again with its next message."""
         self._loop = None
-        self.wait()
+        with blocking_deliberately():  # `stop` is called while the loop is still running
+            self.wait()
 
     def wait(self) -> None:
         """Block until the subscribers have confirmed or stalled, or the member has stopped."""

@@ -16,6 +16,7 @@ from contextlib import (
     closing,
     contextmanager,
 )
+from functools import partial
 from typing import Any, TypeAlias, Unpack, overload
 
 from trio_gossip._api.blocking.calls import CallsProxy
@@ -120,11 +121,21 @@ class StreamsProxy(CallsProxy):
             yield items
 
     @contextmanager
-    def _open_stream(self, reader: type[AsyncItems | BlockingItems], *args: Any) -> Generator[Any]:
-        call, ask = self._inside._prepare_stream(*args)
-        inlet = Inlet(self._thread.soon_if_running, self._inside._driver.config.message_bytes_max)
+    def _open_stream(
+        self,
+        reader: type[AsyncItems | BlockingItems],
+        method: str,
+        target: object,
+        name: Any,
+        *args: Any,
+    ) -> Generator[Any]:
+        call, ask = self._inside._prepare_stream(method, target, name, *args)
+        driver = self._inside._driver
+        inlet = Inlet(self._thread.soon_if_running, driver.config.message_bytes_max)
+        awaited_members = partial(driver.rpc_client.members_asked_for, inlet)
+        backend = self._backend.for_reading(method, call.name if call else name, awaited_members)
         task = self._thread.start(receive_items, inlet, ask)
         # The member may stop before the task starts. Otherwise the inlet keeps its outcome.
         task.future.add_done_callback(lambda _: inlet.end(ClusterStoppedError()))
-        with closing(reader(inlet, call, self._backend.pause, task.cancel)) as items:
+        with closing(reader(inlet, call, backend.pause, task.cancel)) as items:
             yield items
