@@ -260,3 +260,27 @@ def test_an_emit_lists_the_members_only_after_they_have_changed(serve, monkeypat
         sender.emit("e", to="room")
         versions.add(cluster.version)
     assert 2 <= len(listed) <= 2 * len(versions)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("write_only", [True, False])
+@pytest.mark.parametrize("is_async", [True, False])
+def test_a_manager_says_why_it_will_not_hear_an_acknowledgement(is_async, write_only, caplog):
+    async def emit_on_asyncio():
+        server = socketio.AsyncServer(async_mode="asgi", client_manager=manager)
+        await server.emit("plain", to="client")
+        await server.emit("confirm", to="client", callback=print)
+        await manager.close()
+
+    manager_type = AsyncGossipManager if is_async else GossipManager
+    manager = manager_type(write_only=write_only, bind="127.0.0.1:0")
+    if is_async:
+        asyncio.run(emit_on_asyncio())
+    else:
+        server = socketio.Server(async_mode="threading", client_manager=manager)
+        with closing(manager):
+            server.emit("plain", to="client")
+            with pytest.raises(socketio.exceptions.TimeoutError):
+                server.call("confirm", to="client", timeout=0)
+    assert manager.counters == ({"unheard": 1} if write_only else {})
+    assert ("'confirm', because the manager is write-only" in caplog.text) is write_only

@@ -170,6 +170,19 @@ class _OnTopics:
             with topics.link.lock:
                 topics.update(namespace, room, is_local=room in self.rooms.get(namespace, ()))
 
+    def _check_acknowledgement(self, message: dict[str, Any]) -> None:
+        """Count and log an event whose acknowledgement this process would not hear."""
+        if not message.get("callback") or self._may_listen:
+            return
+        if self._is_serving and not self._is_for_others(message):
+            return  # the acknowledgement of this process's own client needs no listener
+        if self.write_only:
+            reason = "the manager is write-only: create it without write_only=True"
+        else:
+            reason = "this process was forked from a server with clients: create a manager in it"
+        text = "call() will time out, and a callback will not run, for the event %r, because %s"
+        self._member.losses.record("unheard", text, message.get("event"), reason)
+
     def _is_for_others(self, message: dict[str, Any]) -> bool:
         """Return whether an event's room has no client here. The base class would encode it."""
         room = message.get("room")
@@ -284,6 +297,7 @@ class AsyncGossipManager(_OnTopics, AsyncPubSubManager):  # type: ignore[misc]  
 
     async def _publish(self, data: dict[str, Any]) -> None:
         link = self._member.running or await self._member.start_async()
+        self._check_acknowledgement(data)
         topics = self._listen_on(link) if data.get("callback") else self._use(link)
         await topics.link.publish_async(topics.topic_for(data), self._encode(data))
 
@@ -348,6 +362,7 @@ class GossipManager(_OnTopics, PubSubManager):  # type: ignore[misc]  # an untyp
 
     def _publish(self, data: dict[str, Any]) -> None:
         link = self._member.running or self._member.start()
+        self._check_acknowledgement(data)
         topics = self._use(link, listen=bool(data.get("callback")))
         is_job = not self._is_serving  # it may end without running exit handlers
         topics.link.publish(topics.topic_for(data), self._encode(data), confirm=is_job)
