@@ -6,6 +6,9 @@ from quart_trio import QuartTrio
 from trio_gossip import open_member
 
 app = QuartTrio(__name__)
+# Quart-Trio cancels `run_member` this long after the shutdown begins. The default of 5 seconds
+# is less than the member may need to drain and leave.
+app.config["BACKGROUND_TASK_SHUTDOWN_TIMEOUT"] = 25
 
 
 @app.while_serving

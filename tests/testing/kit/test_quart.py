@@ -1,6 +1,7 @@
 """Quart applications that open their member in ``while_serving``, however their process ends."""
 
 import asyncio
+import runpy
 import subprocess
 import sys
 from functools import partial
@@ -9,7 +10,7 @@ import pytest
 import trio
 
 from tests.project.files import ROOT
-from trio_gossip import open_member
+from trio_gossip import Config, open_member
 from trio_gossip.testing import AsyncioNetwork, GossipNetwork
 
 quart = pytest.importorskip("quart", reason="needs the dependency group 'servers'")
@@ -187,3 +188,23 @@ def test_the_example_of_the_manual_passes_its_test():
         check=False,
     )
     assert done.returncode == 0, done.stdout
+
+
+def test_the_example_of_the_manual_leaves_time_to_drain_and_leave():
+    example = runpy.run_path(str(ROOT / "docs" / "examples" / "quart_site" / "notes.py"))
+    config = Config(name="web")
+    needed = config.drain_timeout + config.leave_timeout + config.leave_linger
+    assert example["app"].config["BACKGROUND_TASK_SHUTDOWN_TIMEOUT"] > needed
+
+
+def test_an_error_in_after_serving_keeps_the_member_from_leaving():
+    async def test():
+        create = partial(create_app, log, stopping=fail)
+        async with network.cluster("peer"), network.apps(create, "web"):
+            await network.terminate("web")
+
+    log = []
+    network = GossipNetwork()
+    with pytest.raises((RuntimeError, ExceptionGroup)):
+        network.run(test)
+    assert log == ["after_serving", "closed"]  # the function is never resumed
