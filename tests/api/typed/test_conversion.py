@@ -144,6 +144,21 @@ def test_a_value_of_another_type_is_not_sent(kind, value, text):
     assert "private" not in str(caught.value)
 
 
+class Order(BaseModel):
+    quantity: int
+    placed: datetime
+    note: str = None
+
+
+@pytest.mark.parametrize("quantity", ["private", "2"])
+def test_an_error_names_only_the_field_of_the_wrong_type(quantity):
+    order = Order.model_construct(quantity=quantity, placed=NOON)
+    with pytest.raises(TypeError, match="quantity") as caught:
+        Codec(list[Order], "it").dump([order])
+    for innocent in ("placed", "note", "private"):
+        assert innocent not in str(caught.value)
+
+
 class BareError(Exception):
     pass
 

@@ -27,7 +27,7 @@ from trio_gossip._api.typed.unset import (
 from trio_gossip._util.text import in_one_line
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     from trio_gossip._api.typed.marks import Marks
 
@@ -114,7 +114,8 @@ class Codec:
             data = self.dump_unchecked(value)
             encoded_marks = encode_unset(value) if self.library.may_have_unset else b""
         except Exception as error:
-            raise self._misfit(error) from None
+            fields = self._pydantic.find_unnamed_fields(value) if self._pydantic else []
+            raise self._misfit(error, fields) from None
 
         try:
             read = self._load_json(data)
@@ -141,8 +142,13 @@ class Codec:
             data = self.dump_unchecked(read)
         return data + encoded_marks
 
-    def _misfit(self, error: Exception) -> TypeError:
-        return TypeError(f"{self.what} does not fit its type: {_describe(error)}")
+    def _misfit(self, error: Exception, fields: Sequence[str] = ()) -> TypeError:
+        """Return the error for a value that cannot be sent, with fields that ``error`` omits."""
+        problem = _describe(error)
+        if fields:
+            names = ", ".join(fields[:PROBLEMS_NAMED])
+            problem = f"{in_one_line(names[:_PROBLEM_CHARACTERS])}: {problem}"
+        return TypeError(f"{self.what} does not fit its type: {problem}")
 
     def _omit_defaults(self, value: object, data: bytes, outcome: object) -> bytes | None:
         """Return a payload whose receiver skips the defaults, or None if that mends nothing.

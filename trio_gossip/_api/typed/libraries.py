@@ -100,6 +100,34 @@ class Pydantic:
                     raise
         return write(value, by_alias=False, round_trip=True, warnings=False)
 
+    def find_unnamed_fields(self, value: object) -> list[str]:
+        """Return the paths of the fields that made ``dump`` fail, if its error leaves them out.
+
+        The serializer names a field only from pydantic 2.12, but the validator always does. So the
+        value is written without checks, and read back.
+        """
+        import pydantic
+
+        if not pydantic.VERSION.startswith("2.11."):
+            return []
+        write: Callable[..., bytes] = self._adapter.serializer.to_json
+        read: Callable[..., object] = self._adapter.validator.validate_json
+        try:
+            # A default may be of another type than its field, and is not to blame.
+            data = write(
+                value, by_alias=False, round_trip=True, warnings=False, exclude_defaults=True
+            )
+            read(data, by_alias=True, by_name=True)
+            # Only a strict reading refuses "2" for an int. It comes second because it may also
+            # refuse a field that is right.
+            read(data, by_alias=True, by_name=True, strict=True)
+        except pydantic.ValidationError as error:
+            paths = [problem["loc"] for problem in error.errors() if problem["loc"]]
+            return [".".join(map(str, path)) for path in paths]
+        except Exception:  # a serializer or validator may raise anything; the first error stands
+            return []
+        return []
+
     def load(self, data: bytes) -> Any:
         """Validate JSON."""
         validator = self._adapter.validator

@@ -4,6 +4,7 @@
 
 from __future__ import annotations
 
+import threading
 from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
@@ -131,23 +132,27 @@ class TypedMessages(_Closing[Item_co], Generic[Value, Item_co]):
         self._topics: dict[str, Topic[Any]] = {topic.name: topic for topic in topics}
         self._discarded: set[str] = set()
         """The discarded topics that are still in ``_topics``, to decode their unread messages."""
+        self._changing = threading.RLock()
+        """Keeps one thread from forgetting a discarded topic that another is adding again."""
         self._report = report
 
     def add(self, topic: Topic[Value]) -> None:
         """Add a topic; see :meth:`Messages.add`."""
         name = _declared(topic)._full_name()
-        self._discarded.discard(name)
-        self._topics[name] = topic  # first, because another thread may read a message at once
-        self._inner.add(name)
+        with self._changing:
+            self._discarded.discard(name)
+            self._topics[name] = topic  # first, because another thread may read a message at once
+            self._inner.add(name)
 
     def discard(self, topic: Topic[Value]) -> None:
         """Stop receiving a topic; see :meth:`Messages.discard`."""
         name = _declared(topic)._full_name()
-        if not self._inner._queue.items:  # no unread message needs the topics discarded earlier
-            while self._discarded:
-                self._topics.pop(self._discarded.pop(), None)
-        self._inner.discard(name)
-        self._discarded.add(name)
+        with self._changing:
+            if not self._inner._queue.items:  # no unread message needs those discarded earlier
+                while self._discarded:
+                    self._topics.pop(self._discarded.pop(), None)
+            self._inner.discard(name)
+            self._discarded.add(name)
 
     def _decode(self, item: TopicMessage | Gap) -> Any:
         if isinstance(item, Gap):
