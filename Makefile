@@ -9,6 +9,12 @@ SERVERS_STAMP := $(VENV)/.installed-servers
 LOWEST_SOCKETIO := $(VENV)/lowest-socketio
 DOCS_STAMP := $(VENV)/.installed-docs
 FUZZ_STAMP := $(VENV)/.installed-fuzz
+CONSTRAINTS := constraints.txt
+# The interpreters of `make test-pythons`, in folders named after conda-forge's package and version.
+PYTHONS := $(VENV)/pythons
+OLDEST := $(PYTHONS)/python-3.11
+NEWEST := $(PYTHONS)/python-3.15
+FREE_THREADED := $(PYTHONS)/python-freethreading-3.14
 # Most installed modules are never imported, so each is compiled at its first import instead.
 INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile
 # Allow bytecode caching. Without it, every process recompiles all the modules that it imports.
@@ -23,13 +29,17 @@ HANGS := -o faulthandler_timeout=1200 -o faulthandler_exit_on_timeout=true
 SEEDS ?= 1000
 MINUTES ?= 10
 
-.PHONY: help demo test test-long test-all peers windows platforms seeds soak soak-histories mutants fuzz fuzz-short lint format cover bench docs clean
+.PHONY: help demo test test-long test-all test-pythons test-lowest test-newest test-free-threaded peers windows platforms seeds soak soak-histories mutants fuzz fuzz-short lint format cover bench docs clean
 
 help:
 	@echo "make demo       run three local agents through a crash, a restart and a leave"
 	@echo "make test       run the quick tests"
 	@echo "make test-long  run the tests marked long, including real web servers (about 14 minutes)"
 	@echo "make test-all   run the quick and the long tests together"
+	@echo "make test-pythons  run the quick tests in each of these three ways (needs micromamba):"
+	@echo "  make test-lowest         with the lowest Python and dependencies that pyproject.toml allows"
+	@echo "  make test-newest         on the newest Python"
+	@echo "  make test-free-threaded  on Python without a GIL"
 	@echo "make peers      test against Go members and Prometheus, installing them if needed (Debian)"
 	@echo "make windows    run the portable tests and main paths on Windows Python under Wine (needs wine64 and micromamba)"
 	@echo "make platforms  run the deployment recipes on Docker and Kubernetes (Debian, as root; ONLY=name)"
@@ -50,28 +60,45 @@ $(VENV)/bin/python:
 	$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "trio-gossip needs Python 3.11 or later; run make PYTHON=/path/to/python3.11")'
 	$(PYTHON) -m venv $(VENV)
 
-$(STAMP): pyproject.toml constraints.txt | $(VENV)/bin/python
+$(STAMP): pyproject.toml $(CONSTRAINTS) | $(VENV)/bin/python
 	$(INSTALL) "pip>=25.1"
-	$(INSTALL) -c constraints.txt --group test -e '.[cli]'
+	$(INSTALL) -c $(CONSTRAINTS) --group test -e '.[cli]'
 	@touch $@
 
 $(LINT_STAMP): $(STAMP)
-	$(INSTALL) -c constraints.txt --group lint
+	$(INSTALL) -c $(CONSTRAINTS) --group lint
 	@touch $@
 
 $(SERVERS_STAMP): $(STAMP)
-	$(INSTALL) -c constraints.txt --group servers
+	$(INSTALL) -c $(CONSTRAINTS) --group servers
 	rm -rf $(LOWEST_SOCKETIO)
 	$(INSTALL) --no-deps --target $(LOWEST_SOCKETIO) python-socketio==5.16.2
 	@touch $@
 
 $(DOCS_STAMP): $(STAMP)
-	$(INSTALL) -c constraints.txt --group docs
+	$(INSTALL) -c $(CONSTRAINTS) --group docs
 	@touch $@
 
 $(FUZZ_STAMP): $(STAMP)
-	$(INSTALL) -c constraints.txt --group fuzz
+	$(INSTALL) -c $(CONSTRAINTS) --group fuzz
 	@touch $@
+
+# Usage: $(call install-python,PACKAGE), in the rule of a file FOLDER/bin/python.
+define install-python
+@command -v micromamba >/dev/null || { echo "install micromamba, which downloads $(1)" >&2; exit 1; }
+micromamba create --yes --quiet --prefix "$(abspath $(@D)/..)" --root-prefix "$(abspath $(PYTHONS))/mamba" \
+	--override-channels -c conda-forge $(1)
+endef
+
+$(PYTHONS)/python-freethreading-%/bin/python:
+	$(call install-python,python-freethreading=$*)
+
+$(PYTHONS)/python-%/bin/python:
+	$(call install-python,python=$*)
+
+$(PYTHONS)/lowest.txt: pyproject.toml tests/lowest.py | $(OLDEST)/bin/python
+	$(OLDEST)/bin/python tests/lowest.py >$@.new
+	mv $@.new $@
 
 demo: $(STAMP)
 	$(BIN)/trio-gossip demo
@@ -85,6 +112,19 @@ test-long: $(SERVERS_STAMP)
 
 test-all: $(SERVERS_STAMP)
 	$(PYTEST) -m "not slow and not peers" $(HANGS)
+
+test-pythons:
+	$(MAKE) --keep-going test-lowest test-newest test-free-threaded
+
+# The lowest dependencies have no wheels for later versions of Python.
+test-lowest: $(OLDEST)/bin/python $(PYTHONS)/lowest.txt
+	$(MAKE) test PYTHON=$< VENV=$(OLDEST)-venv CONSTRAINTS=$(PYTHONS)/lowest.txt
+
+test-newest: $(NEWEST)/bin/python
+	$(MAKE) test PYTHON=$< VENV=$(NEWEST)-venv
+
+test-free-threaded: $(FREE_THREADED)/bin/python
+	$(MAKE) test PYTHON=$< VENV=$(FREE_THREADED)-venv
 
 peers: $(STAMP)
 	tests/peers/install.sh $(BIN)

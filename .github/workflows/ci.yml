@@ -18,6 +18,18 @@ jobs:
       - run: make test
       # The tests that need web servers are skipped here, and run in the job `make`.
       - run: .venv/bin/python -m pytest -q -n 3 -m "long and not slow and not peers"
+  pythons:
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [test-lowest, test-newest, test-free-threaded]
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v7
+        with: {fetch-depth: 0}
+      - uses: mamba-org/setup-micromamba@v2 # each target installs its own Python with it
+      - run: make ${{ matrix.target }}
   portable:
     strategy:
       fail-fast: false

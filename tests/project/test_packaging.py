@@ -19,6 +19,7 @@ import attrs
 import pytest
 
 import trio_gossip
+from tests.lowest import lowest_constraints, requirements_of
 from tests.project.files import ROOT, project_files
 from trio_gossip._moved import MOVED
 from trio_gossip._util.version import VERSION
@@ -207,6 +208,26 @@ def test_every_dependency_is_pinned_to_a_version_that_its_bound_allows():
         version = pins()[re.sub(r"[-_.]+", "-", name).lower()]
         numbers = [[int(n) for n in re.findall(r"\d+", text)] for text in (version, bound)]
         assert numbers[0] >= numbers[1], f"{name} is pinned to {version}, below {bound}"
+
+
+def test_the_lowest_constraints_take_the_highest_lower_bound_of_each_package():
+    needs = ["trio>=0.9", "trio>=0.30", "coverage[toml]>=7.6", "click>=8.1,!=8.2.0,<9"]
+    assert lowest_constraints(needs) == ["click==8.1", "coverage==7.6", "trio==0.30"]
+    with pytest.raises(ValueError, match="lower bound of 'trio<1'"):
+        lowest_constraints(["trio<1"])
+
+
+def test_the_lowest_constraints_cover_the_package_its_extras_and_the_tests():
+    names = {line.partition("==")[0] for line in lowest_constraints(requirements_of(PROJECT))}
+    assert {"trio", "click", "hypothesis"} <= names
+
+
+def test_the_makefile_tests_the_oldest_and_the_newest_python_of_the_classifiers():
+    classifiers = "\n".join(PROJECT["project"]["classifiers"])
+    minors = [int(minor) for minor in re.findall(r"Python :: 3\.(\d+)", classifiers)]
+    makefile = (ROOT / "Makefile").read_text()
+    assert f"OLDEST := $(PYTHONS)/python-3.{min(minors)}\n" in makefile
+    assert f"NEWEST := $(PYTHONS)/python-3.{max(minors)}\n" in makefile
 
 
 def test_the_constraints_file_has_no_urls_or_pip_options():
