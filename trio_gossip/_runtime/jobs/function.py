@@ -9,6 +9,7 @@ from functools import partial
 from types import AsyncGeneratorType, GeneratorType
 from typing import TYPE_CHECKING, Any, TypeAlias
 
+from trio_gossip._process.django_caches import call_with_own_caches
 from trio_gossip._process.django_connections import releasing_connections
 from trio_gossip._process.job_frames import is_program_ending, needs_loop_for_result
 from trio_gossip._runtime.jobs.run import CURRENT_JOB, as_current
@@ -98,7 +99,7 @@ class JobFunction:
 
     def _call_in_thread(self) -> Any:
         with in_context(self._context):
-            return self.call_plain()
+            return call_with_own_caches(self.call_plain)
 
     def call_plain(self) -> Any:
         """Call a plain function for the current run, in this thread."""
