@@ -14,6 +14,14 @@ promises are in ``docs/shutdown_rules.rst``, unless another page is named.
     * ``Process._target``: a pool's worker does not pass the interrupt to its parent.
 ``chained_handler``
     * The main thread's stack: a handler that calls the previous one chooses the exit code.
+``ctrl_c``
+    * A wrapper of trio's SIGINT handler, and the interrupted stack: a second Ctrl-C interrupts a
+      handler or a job that blocks, but never the member.
+    * The frames of a ``KeyboardInterrupt``: Ctrl-C in a plain job's call of ``trio.from_thread``
+      ends the program.
+``worker_threads``
+    * Trio's ``PARENT_TASK_DATA`` and ``Cancelled._create``: a plain handler can use
+      ``trio.from_thread`` (``without_trio.rst``).
 ``program_end``
     * A finalizer of multiprocessing: a member leaves at exit, also in a child process.
     * ``threading._register_atexit``: calls and jobs finish while thread pools still work.
@@ -48,6 +56,9 @@ promises are in ``docs/shutdown_rules.rst``, unless another page is named.
       returns still works (``job_rules.rst``).
 ``django_connections``
     * Django's connections of a thread: jobs and handlers keep and release them as requests do
+      (``frameworks.rst``).
+``django_caches``
+    * The context variable behind Django's cache clients: each worker thread reuses its own clients
       (``frameworks.rst``).
 ``poller``
     * Three attributes of trio's run loop: the measured speed of calls on asyncio and threads.

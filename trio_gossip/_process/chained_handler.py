@@ -8,14 +8,23 @@ from __future__ import annotations
 
 import inspect
 import sys
+import threading
+from contextlib import suppress
 from traceback import walk_stack
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from trio_gossip._process.libraries import is_exiting
+from trio_gossip._util.logs import get_logger
+from trio_gossip._util.threads import start_in_empty_context
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
+    from collections.abc import Callable, Collection
     from types import CodeType, FrameType
+
+logger = get_logger("trio_gossip.drain")
+
+WARNING_SECONDS: Final = 30.0
+"""Time in seconds after the signal at which a program that is still running gets a warning."""
 
 
 class _Member(Protocol):
@@ -36,19 +45,63 @@ class ChainedHandler:
         # What had begun before the signal is no reaction to it, and may never end the process.
         self._was_exiting = is_exiting()
         self._had_open_member = self._has_open_member()
+        self._sign_of_ending: str | None = None
+        """Why the program counted as ending when the member last looked."""
 
     def is_ending_program(self) -> bool:
         """Return whether the program is acting on the signal. Call it in the main thread."""
+        self._sign_of_ending = self._find_sign_of_ending()
+        return self._sign_of_ending is not None
+
+    def _find_sign_of_ending(self) -> str | None:
         if any(frame.f_code is self._code for frame in _current_stack()):
-            return True  # the handler has not returned yet
+            return "its SIGTERM handler has not returned"
         if _is_handling_system_exit():
-            return True
+            return "it is cleaning up after sys.exit()"
         if self._had_open_member and not self._has_open_member():
-            return True
-        return is_exiting() and not self._was_exiting
+            return "it has closed its members, but has not exited"
+        if is_exiting() and not self._was_exiting:
+            return "its exit handlers have not finished"
+        return None
+
+    def warn_later(self, has_members: Callable[[], bool]) -> None:
+        """Log why the process has not ended, if it still runs after ``WARNING_SECONDS``."""
+
+        def warn() -> None:
+            logger.warning(
+                "the program still runs %g s after its own handler passed SIGTERM on, because %s;"
+                " a program that ends by itself has no time limit, but another SIGTERM ends it",
+                WARNING_SECONDS,
+                self._explain_delay(has_members=has_members()),
+            )
+
+        call_later(WARNING_SECONDS, warn)
+
+    def _explain_delay(self, *, has_members: bool) -> str:
+        main = threading.main_thread()
+        awaited = [
+            thread.name
+            for thread in threading.enumerate()
+            if thread is not main and not thread.daemon
+        ]
+        if is_exiting() and awaited:
+            return f"Python waits for threads that are not daemons: {', '.join(awaited)}"
+        if self._sign_of_ending is not None:
+            return self._sign_of_ending
+        if has_members:
+            return "a member is still draining, or its block has not ended"
+        return "its members have left, but its own code has not ended"
 
     def _has_open_member(self) -> bool:
         return any(not member.is_ending for member in tuple(self._members))
+
+
+def call_later(seconds: float, function: Callable[[], None]) -> None:
+    """Call a function after a delay, in a thread that does not keep the process alive."""
+    timer = threading.Timer(seconds, function)
+    timer.daemon = True
+    with suppress(RuntimeError):  # the interpreter is already shutting down
+        start_in_empty_context(timer)
 
 
 def _current_stack() -> list[FrameType]:

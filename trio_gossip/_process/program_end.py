@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from trio_gossip._process.fork import call_in_children
 from trio_gossip._util.real_clock import monotonic
+from trio_gossip._util.threads import start_in_empty_context
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Generator
@@ -156,8 +157,9 @@ class Program:
     def _drain_later(self) -> None:
         """Wait for the program's end, and then drain, in a thread that Python does not wait for."""
         name = "trio-gossip-exit"
+        drainer = threading.Thread(target=self._drain, args=[math.inf], name=name, daemon=True)
         try:
-            threading.Thread(target=self._drain, args=[math.inf], name=name, daemon=True).start()
+            start_in_empty_context(drainer)
         except RuntimeError:  # Python 3.12.0 to 3.12.2 start no threads now
             self._has_drained = True
 

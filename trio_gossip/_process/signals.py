@@ -32,7 +32,8 @@ import attrs
 import trio
 
 from trio_gossip._model.errors import ClusterStoppedError
-from trio_gossip._process.chained_handler import ChainedHandler
+from trio_gossip._process.chained_handler import ChainedHandler, call_later
+from trio_gossip._process.ctrl_c import unwrap_handler
 from trio_gossip._process.fork import notice_fork, register_fork_hooks
 from trio_gossip._process.libraries import find_asyncio_loop, is_exiting
 from trio_gossip._util.nursery import ProtectedNursery
@@ -271,6 +272,7 @@ class _Handler:
             # SIGTERM, which has to arrive here and must not run that handler again.
             self.install(find_asyncio_loop())
             self._chained = ChainedHandler(frame, self.threads)
+            self._chained.warn_later(self.has_members)
         self._hook_into_exits()
 
         # Let the work finish before the program is interrupted.
@@ -313,10 +315,7 @@ class _Handler:
             first.add_done_callback(lambda _: self._resume_after(others, seconds))
             return
         if seconds:
-            timer = threading.Timer(seconds, self._resume_after, [[]])
-            timer.daemon = True
-            with suppress(RuntimeError):  # the interpreter is already shutting down
-                timer.start()
+            call_later(seconds, lambda: self._resume_after([]))
             return
         installed: object = signal.getsignal(signal.SIGTERM)
         if installed is self:  # a loop that closes removes the handler
@@ -332,7 +331,7 @@ class _Handler:
                 self._run_exit_handlers_early()
             self.end_all()
 
-        sigint_handler = signal.getsignal(signal.SIGINT)
+        sigint_handler = unwrap_handler(signal.getsignal(signal.SIGINT))  # this is no Ctrl-C
         members = tuple(self.threads)
         can_resume = hasattr(signal, "pthread_kill")  # not on Windows
         if can_resume and members and all(member.is_ending for member in members):

@@ -11,6 +11,7 @@ import trio
 
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._process.django_connections import releasing_connections
+from trio_gossip._process.worker_threads import LinkToRun
 from trio_gossip._runtime.rpc.foreign import ForeignCall, ForeignFunction, as_exception
 from trio_gossip._runtime.rpc.handler_context import RUNNING, Variables, keep_slot, set_variables
 
@@ -81,6 +82,7 @@ class _ThreadCall(ForeignCall):
         self._release_slot: Callable[[], None]  # set when the call is abandoned
         self._value: Any = None
         self._error: BaseException | None = None
+        self._link = LinkToRun()
         try:
             trio.lowlevel.start_thread_soon(self._work, self._hand_back)
         except RuntimeError as error:  # the process can start no more threads
@@ -111,6 +113,7 @@ class _ThreadCall(ForeignCall):
     def cancel(self) -> None:
         if self._state is _State.RUNNING:
             self._state = _State.CANCELLED
+            self._link.cancel()
             self._post(self._abandon)  # later, because the server is in the middle of cancelling
 
     async def wait_ended(self) -> None:
@@ -142,10 +145,12 @@ class _ThreadCall(ForeignCall):
         # A cancellation just after this check finds the function running, like any later one.
         if self._state is not _State.RUNNING:
             return
+        self._link.attach()
         try:
             self._value = self._context.run(self._call_function)
         except BaseException as error:
             self._error = error
+        self._link.detach()
 
     def _call_function(self) -> Any:
         function = self._owner.function

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 import trio
 
 from trio_gossip._model.errors import ClusterStoppedError, LocalProtocolError
+from trio_gossip._process.ctrl_c import is_shared_interrupt
 from trio_gossip._util.exports import exported_from
 from trio_gossip._util.logs import get_logger
 from trio_gossip.services._jobs.duty import retry_pause
@@ -121,7 +122,11 @@ class AddedJobs:
         while True:
             try:
                 await self._jobs.serve(spec, call)
-            except Exception:  # the call has logged it
+            except BaseException as error:
+                # The call has logged an Exception. Ctrl-C must end only the run, and not this
+                # task, or the member could not leave.
+                if not (isinstance(error, Exception) or is_shared_interrupt(error)):
+                    raise
                 await self._host.check_running()
                 if trio.current_time() > began + RECOVERED_SECONDS:
                     failures = 0  # the job had recovered, so the pauses start anew

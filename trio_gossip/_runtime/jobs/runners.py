@@ -14,6 +14,7 @@ import trio
 from trio_gossip._model.events import MemberFailed
 from trio_gossip._model.failures import Evidence
 from trio_gossip._model.members import MemberState
+from trio_gossip._process.ctrl_c import watch_ctrl_c
 from trio_gossip._runtime.host import Feature
 from trio_gossip._runtime.jobs.calls import JobCalls
 from trio_gossip._runtime.jobs.ranked import RankedCalls
@@ -81,6 +82,7 @@ class Runners(JobCalls, Feature):
         """Whether the task that reports obstacles has been started."""
         self._precious: dict[bytes, str] = {}
         """The keys of the periodic jobs whose records matter across a full stop, by name."""
+        self._stop_watching_ctrl_c = watch_ctrl_c()  # every member has this, so it covers handlers
 
     @trio.lowlevel.enable_ki_protection  # `run_every` and the like run in the program's own task
     async def serve(self, spec: JobSpec, function: Callable[[], Awaitable[Any]]) -> Any:
@@ -284,6 +286,7 @@ class Runners(JobCalls, Feature):
     def end(self) -> None:
         """Stop all runs and wake all calls, because the cluster has stopped."""
         super().end()
+        self._stop_watching_ctrl_c()
         if self.ranked:
             self.ranked.end()
         elif self.service.is_used and Hold.LEAVING in self._readiness and self.save is None:

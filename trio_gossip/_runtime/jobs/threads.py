@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
+from trio_gossip._process.ctrl_c import is_shared_interrupt, share_if_ctrl_c
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
     from concurrent.futures import Future
@@ -77,8 +79,12 @@ class Threads:
                     ended.set_result(function())
                 except Exception as error:
                     ended.set_exception(error)
-                except BaseException as error:  # it must not stop the member
-                    ended.set_exception(RuntimeError(f"the function raised {error!r}"))
+                except BaseException as error:
+                    share_if_ctrl_c(error)
+                    if is_shared_interrupt(error):  # the run is interrupted, and has not failed
+                        ended.set_exception(error)
+                    else:  # it must not stop the member
+                        ended.set_exception(RuntimeError(f"the function raised {error!r}"))
 
         # A singleton's thread may never end, so it takes no shared slot, and the test kit's clock
         # waits for it only briefly.
