@@ -10,6 +10,7 @@ import attrs
 import trio
 
 from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._process.django_caches import call_with_own_caches
 from trio_gossip._process.django_connections import releasing_connections
 from trio_gossip._process.worker_threads import LinkToRun
 from trio_gossip._runtime.rpc.foreign import ForeignCall, ForeignFunction, as_exception
@@ -156,7 +157,7 @@ class _ThreadCall(ForeignCall):
         function = self._owner.function
         set_variables(self._owner.variables)
         with releasing_connections():
-            value = function(*self._args)
+            value = call_with_own_caches(function, *self._args)
         if iscoroutine(value):
             value.close()  # or Python would also warn that it was never awaited
             raise TypeError(f"{function!r} must be a plain function, but it returned a coroutine")
