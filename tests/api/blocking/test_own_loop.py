@@ -95,17 +95,16 @@ def test_a_call_that_moves_on_to_this_member_raises():
 def test_a_call_passes_over_this_member_while_it_is_busy():
     async def test(site):
         entered = asyncio.Event()
+        released = asyncio.Event()
         site.peer.answers("one")(lambda _: b"peer")
 
         @site.web.answers("one", limit=1)
         async def one(_):
             entered.set()
-            await asyncio.Future()
+            await released.wait()
 
         # The peer holds the slot, so "web" has no open call to itself and ranks first in its turn.
-        holding = asyncio.create_task(
-            asyncio.to_thread(site.peer.within(30).ask, "web", "one", timeout=2)
-        )
+        holding = asyncio.create_task(asyncio.to_thread(site.peer.within(30).ask, "web", "one"))
         await entered.wait()
         assert [site.view.ask_any({}, "one") for _ in range(4)] == [b"peer"] * 4
         with pytest.raises(QuestionRefusedError) as refusal:
@@ -113,7 +112,8 @@ def test_a_call_passes_over_this_member_while_it_is_busy():
         assert refusal.value.reason == "busy"
         with pytest.raises(RuntimeError, match="freeze"):
             site.view.ask_any("web=1", "one", wait=True)
-        await asyncio.gather(holding, return_exceptions=True)
+        released.set()
+        await holding
 
     run(test)
 
