@@ -16,7 +16,13 @@ import trio
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-_PARENT_TASK_DATA: Final[Any] = getattr(sys.modules.get("trio._threads"), "PARENT_TASK_DATA", None)
+
+def _find_parent_task_data() -> threading.local | None:
+    found = getattr(sys.modules.get("trio._threads"), "PARENT_TASK_DATA", None)
+    return found if isinstance(found, threading.local) else None
+
+
+_PARENT_TASK_DATA: Final = _find_parent_task_data()
 
 
 class LinkToRun:
@@ -38,15 +44,16 @@ class LinkToRun:
 
     def attach(self) -> None:
         """Let the calling thread use ``trio.from_thread``, until it calls :meth:`detach`."""
-        if self._token is not None and isinstance(_PARENT_TASK_DATA, threading.local):
-            _PARENT_TASK_DATA.token = self._token
-            _PARENT_TASK_DATA.cancel_register = self._cancel_register
+        if self._token is not None and _PARENT_TASK_DATA is not None:
+            data = _PARENT_TASK_DATA.__dict__  # once, since each access to a thread-local is slow
+            data["token"] = self._token
+            data["cancel_register"] = self._cancel_register
             # No task waits for the thread, so trio has to run its requests in system tasks.
-            _PARENT_TASK_DATA.abandon_on_cancel = True
+            data["abandon_on_cancel"] = True
 
     def detach(self) -> None:
         """Unlink the calling thread, which trio's cache may next give to any other work."""
-        if isinstance(_PARENT_TASK_DATA, threading.local):
+        if _PARENT_TASK_DATA is not None:
             _PARENT_TASK_DATA.__dict__.clear()
 
 
