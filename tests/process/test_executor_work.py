@@ -1,13 +1,15 @@
 """The search for the threads of ``asyncio.to_thread``, which depends on Python's version."""
 
 import asyncio
+import gc
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextvars import ContextVar
+from contextvars import Context, ContextVar
 
 import pytest
 
+from trio_gossip._process import executor_work
 from trio_gossip._process.executor_work import find_executor_work
 
 OWNER = ContextVar("owner")
@@ -64,3 +66,33 @@ def test_the_stacks_are_read_again_if_a_generator_has_yielded_meanwhile(monkeypa
 def test_nothing_is_found_if_python_does_not_show_its_stacks(monkeypatch):
     monkeypatch.delattr(sys, "_current_frames")
     assert search(1) == []
+
+
+@pytest.fixture
+def without_gil(monkeypatch):
+    monkeypatch.setattr(executor_work, "has_gil", lambda: False)
+    monkeypatch.setattr(executor_work, "walk_stack", lambda _: pytest.fail("a stack was walked"))
+
+
+def test_without_a_gil_a_call_is_found_without_walking_a_stack(without_gil):
+    assert search(1) == ["done"]
+    assert search(2) == []
+
+
+def test_without_a_gil_a_call_that_has_not_started_is_not_found(without_gil):
+    began, released = threading.Event(), threading.Event()
+    context = Context()
+    context.run(OWNER.set, 1)
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(lambda: began.set() or released.wait(PATIENCE))
+        pool.submit(context.run, print)
+        began.wait(PATIENCE)
+        found = find_executor_work(OWNER, 1)
+        released.set()
+    assert found == set()
+
+
+def test_without_a_gil_the_heap_is_not_searched_if_no_worker_is_busy(without_gil, monkeypatch):
+    monkeypatch.setattr(sys, "_current_frames", lambda: {threading.get_ident(): sys._getframe()})
+    monkeypatch.setattr(gc, "get_referrers", lambda _: pytest.fail("the heap was searched"))
+    assert find_executor_work(OWNER, 1) == set()

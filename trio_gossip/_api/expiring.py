@@ -7,7 +7,6 @@ from __future__ import annotations
 import math
 from abc import ABC, abstractmethod
 from datetime import timedelta
-from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, overload
 
 from trio_gossip._api.state import StateItem, check_text, check_value
@@ -205,11 +204,8 @@ class ExpiringMixin:
     """The part of :class:`.Cluster` that opens expiring maps. Any thread may use it."""
 
     _driver: Driver
-
-    @cached_property
-    def _opened(self) -> dict[str, ExpiringMap]:
-        """Return the maps that the program has opened, by name."""
-        return {}
+    _opened: dict[str, ExpiringMap]
+    """The maps that the program has opened, by name."""
 
     def expiring(self, name: str, *, ttl: Duration) -> ExpiringMap:
         """Return a map whose keys expire; see :doc:`expiring`.
@@ -245,7 +241,7 @@ class ExpiringMixin:
     def _expiring_usage(self) -> tuple[list[MapUsage], float]:
         """Return the usage of each map, with the most records first, and how full all maps are."""
         maps = self._driver.expiring
-        opened = tuple(self._opened)  # a copy, because another thread may open a map
+        opened = self._opened.copy()  # another thread may open a map
         by_name = {name: MapUsage(name) for name in opened}
         for name, usage in maps.usage().items():
             by_name[name] = MapUsage(name, usage.keys, usage.records, usage.bytes)

@@ -3,12 +3,17 @@
 A cancelled task abandons its thread, and then only that thread refers to the call. So the call is
 looked for in the stacks of all threads. An executor's thread holds it in the frame of
 ``_WorkItem.run``, as ``partial(context.run, function)``, and the context tells who has made it.
+
+Without a GIL, reading the callers or the variables of a running frame can crash the interpreter.
+There the garbage collector lists the work items instead, which pauses all threads for a moment.
 """
 
 from __future__ import annotations
 
+import gc
 import inspect
 import sys
+import threading
 from contextlib import suppress
 from contextvars import Context
 from functools import partial
@@ -16,8 +21,10 @@ from traceback import walk_stack
 from types import BuiltinMethodType, FunctionType
 from typing import TYPE_CHECKING, Any, Final
 
+from trio_gossip._process.gil import has_gil
+
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Container, Iterator
     from concurrent.futures import Future
     from contextvars import ContextVar
     from types import FrameType
@@ -38,8 +45,8 @@ _SUSPENDABLE: Final = inspect.CO_GENERATOR | inspect.CO_COROUTINE | inspect.CO_A
 def find_executor_work(variable: ContextVar[Any], value: object) -> set[Future[Any]]:
     """Return the futures of the running calls in whose context ``variable`` is ``value``."""
     found: set[Future[Any]] = set()
-    for frame in _frames_of_all_threads():
-        item = _work_item(frame)
+    items = map(_work_item, _frames_of_all_threads()) if has_gil() else _running_work_items()
+    for item in items:
         future: Future[Any] | None = getattr(item, "future", None)
         if future is None:
             continue
@@ -49,11 +56,40 @@ def find_executor_work(variable: ContextVar[Any], value: object) -> set[Future[A
     return found
 
 
+def _running_work_items() -> Iterator[object]:
+    """Yield the executors' records of the running calls, without walking any stack."""
+    executors = sys.modules.get("concurrent.futures.thread")
+    item_class = getattr(executors, "_WorkItem", None)
+    if item_class is None:
+        return
+    if not _is_any_worker_busy(getattr(executors, "_threads_queues", ())):
+        return  # the search takes as long as the heap is large, and most jobs have no thread
+    for referrer in gc.get_referrers(item_class):  # each instance refers to its class
+        if type(referrer) is item_class:
+            future: Future[Any] | None = getattr(referrer, "future", None)
+            if future is not None and future.running():
+                yield referrer
+
+
+def _is_any_worker_busy(workers: Container[threading.Thread]) -> bool:
+    """Return whether a thread of an executor may be running a call."""
+    top_frames = _top_frames()
+    for thread in threading.enumerate():
+        if thread not in workers:
+            top_frames.pop(thread.ident or 0, None)
+    # A worker that waits for work has the executor's own loop as its top frame.
+    return any(frame.f_code.co_name != "_worker" for frame in top_frames.values())
+
+
+def _top_frames() -> dict[int, FrameType]:
+    """Return the frame that each thread is running, by the thread's identifier."""
+    return getattr(sys, "_current_frames", dict[int, Any])()
+
+
 def _frames_of_all_threads() -> Iterator[FrameType]:
     """Yield each frame of each thread, possibly more than once."""
-    top_frames = getattr(sys, "_current_frames", dict[int, Any])
     for _ in range(_READS_MAX):
-        stacks = [[frame for frame, _ in walk_stack(top)] for top in top_frames().values()]
+        stacks = [[frame for frame, _ in walk_stack(top)] for top in _top_frames().values()]
         for stack in stacks:
             yield from stack
         # The threads go on meanwhile. A generator that yields loses the link to its caller, which

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any, Final, Protocol, cast
 
 import msgpack  # pyright: ignore[reportMissingTypeStubs]
@@ -50,8 +49,12 @@ their encoded size.
 OutOfData: Final[type[Exception]] = _msgpack.OutOfData
 UnpackException: Final[type[Exception]] = _msgpack.UnpackException
 
-write: Final[Callable[[object], bytes]] = _msgpack.Packer(use_bin_type=False).pack
-"""A function that encodes one value. Strings and bytes get the same type on the wire."""
+
+def write(value: object) -> bytes:
+    """Encode one value. Strings and bytes get the same type on the wire."""
+    # A packer has one buffer, so threads cannot share it. The buffer grows as needed.
+    packed: bytes = _msgpack.Packer(use_bin_type=False, buf_size=256).pack(value)
+    return packed
 
 
 def read(data: bytes, *, raw: bool, arrays: int = 0) -> object:

@@ -5,6 +5,7 @@
 from __future__ import annotations
 
 import math
+import threading
 from collections import deque
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeVar, cast
@@ -70,6 +71,8 @@ class BlockingReading(IteratorProxy, Generic[Item]):
         """The items that the member's thread has handed over, for any thread to read."""
         self._fetching = 0
         """The number of tasks that are waiting for an item, one for each waiting reader."""
+        self._handing_over = threading.RLock()  # reentrant, since a signal handler may read
+        """Held while items move to ``_fetched``. At the member's end, the readers move them."""
 
     def _pop(self) -> Item | None:
         self._thread.check_process()
@@ -97,9 +100,11 @@ class BlockingReading(IteratorProxy, Generic[Item]):
 
     def _pop_waiting(self) -> bool:
         """Hand over a batch of the items that have arrived. Return whether there is any to read."""
-        while self._inside._unread and len(self._fetched) < BATCH:
-            self._fetched.append(self._inside._pop_buffered())
-        return bool(self._fetched)
+        with self._handing_over:
+            while self._inside._unread and len(self._fetched) < BATCH:
+                self._fetched.append(self._inside._pop_buffered())
+            # Other readers may have taken the whole batch already, although more items follow it.
+            return bool(self._fetched or self._inside._unread)
 
     def __next__(self) -> Item:
         self._backend.check("for", is_async=False)
@@ -109,7 +114,7 @@ class BlockingReading(IteratorProxy, Generic[Item]):
             try:
                 self._backend.wait("anext", self._start)
             except (StopAsyncIteration, LocalProtocolError):
-                if not self._pop_waiting():  # the member has stopped, so reading here is safe
+                if not self._pop_waiting():  # the member has stopped, and hands over no more
                     raise StopIteration from None
         return item
 
@@ -146,8 +151,9 @@ class BlockingEvents(BlockingReading[Event]):
 
     def _pop_one(self) -> None:
         """Make room for a message whose sender would otherwise wait for a whole batch."""
-        if self._inside._unread and not self._fetching and len(self._fetched) < BATCH:
-            self._fetched.append(self._inside._pop_buffered())
+        with self._handing_over:
+            if self._inside._unread and not self._fetching and len(self._fetched) < BATCH:
+                self._fetched.append(self._inside._pop_buffered())
 
     @property
     def members(self) -> tuple[Member, ...]:
