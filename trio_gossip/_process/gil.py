@@ -22,6 +22,7 @@ import trio
 
 from trio_gossip._util.logs import get_logger
 from trio_gossip._util.real_clock import monotonic, unpatched_time
+from trio_gossip._util.threads import start_in_empty_context
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -92,7 +93,7 @@ class GilWatch:
     async def run(self) -> None:
         """Check the current thread until cancelled."""
         with suppress(RuntimeError):  # the process has reached its limit of threads
-            self._thread.start()
+            start_in_empty_context(self._thread)
         try:
             while True:
                 began = trio.current_time()

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import os
+import select
+import socket
 import sys
 import threading
 from contextlib import AbstractContextManager, nullcontext
@@ -27,6 +30,17 @@ def is_exiting() -> bool:
     if processes is not None and processes.is_exiting():
         return True
     return bool(getattr(threading, "_SHUTTING_DOWN", False))
+
+
+def has_green_threads() -> bool:
+    """Return whether gevent or eventlet has patched a part of Python that a member needs."""
+    for patchable in (socket.socket, threading.get_ident):
+        module = getattr(patchable, "__module__", None) or ""
+        package, _, _ = module.partition(".")
+        if package in ("gevent", "eventlet"):
+            return True
+    # A patch of `select` alone shows in the removal of epoll and kqueue.
+    return os.name == "posix" and not (hasattr(select, "epoll") or hasattr(select, "kqueue"))
 
 
 def shield_from_anyio() -> AbstractContextManager[object]:

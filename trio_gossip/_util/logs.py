@@ -16,6 +16,7 @@ from contextvars import Context, copy_context
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip._util.real_clock import monotonic
+from trio_gossip._util.threads import start_in_empty_context
 
 if TYPE_CHECKING:
     from collections.abc import Generator
@@ -80,7 +81,7 @@ class _Relay:
         if self._thread is None:
             thread = threading.Thread(target=self._run, name="trio-gossip-logs", daemon=True)
             try:
-                thread.start()
+                start_in_empty_context(thread)
             except RuntimeError:  # the interpreter is shutting down
                 return False
             self._thread = thread

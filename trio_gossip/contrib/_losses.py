@@ -9,6 +9,8 @@ from collections import Counter
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
+from trio_gossip._util.threads import start_in_empty_context
+
 if TYPE_CHECKING:
     from trio_gossip import Gap
 
@@ -50,7 +52,7 @@ class Losses:
         # sending thread could deadlock.
         thread = threading.Thread(target=logger.warning, args=(warning, *args), daemon=True)
         with suppress(RuntimeError):  # the interpreter is exiting
-            thread.start()
+            start_in_empty_context(thread)
             thread.join(HANDLER_SECONDS)
 
     def record_gap(self, gap: Gap) -> None:

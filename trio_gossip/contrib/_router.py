@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgpack
 
 from trio_gossip import ClusterStoppedError, GossipError, LocalProtocolError
+from trio_gossip._util.threads import start_in_empty_context
 from trio_gossip.contrib._channel import HeldName, LocalChannel, owner_of, token_of, wake
 
 if TYPE_CHECKING:
@@ -381,7 +382,8 @@ class Router:
 
     def _subscribe(self) -> None:
         self._subscription = self.link.subscribe(self._process_topic + self._token)
-        threading.Thread(target=self._read, name="trio-gossip-channels", daemon=True).start()
+        reader = threading.Thread(target=self._read, name="trio-gossip-channels", daemon=True)
+        start_in_empty_context(reader)
 
     def _read(self) -> None:
         """Handle other processes' messages until the member stops, then wake all receivers."""

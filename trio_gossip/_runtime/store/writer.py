@@ -16,6 +16,7 @@ import trio
 from trio_gossip._runtime.store.location import DeniedError, UnusableError
 from trio_gossip._runtime.store.locks import LockedError
 from trio_gossip._util.text import describe_os_error
+from trio_gossip._util.threads import start_in_empty_context
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -161,7 +162,8 @@ class WriterThread:
         self._woken = threading.Event()
         self._is_stopped = False
         # A daemon, because a disk that hangs must not keep the process from ending.
-        threading.Thread(target=self._run, name="trio-gossip store", daemon=True).start()
+        thread = threading.Thread(target=self._run, name="trio-gossip store", daemon=True)
+        start_in_empty_context(thread)
 
     def _run(self) -> None:
         with suppress(trio.RunFinishedError):
