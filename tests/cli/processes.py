@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import json
 import os
 import shutil
@@ -24,6 +25,11 @@ COMMAND = [sys.executable, "-m", "trio_gossip"]
 ANY_PORT = "127.0.0.1:0"
 PATIENCE = 60
 """Timeout in seconds for waiting for a line. No test result depends on its value."""
+
+SEPARATE_STDERR = (
+    {"mix_stderr": False} if "mix_stderr" in inspect.signature(CliRunner).parameters else {}
+)
+"""Arguments of ``CliRunner``. Before click 8.2, it writes errors to ``stdout`` by default."""
 
 AS_PROCESS_1 = ["unshare", "--pid", "--fork", "--mount-proc", "--kill-child"]
 """Command prefix that runs a program as PID 1, as in a container."""
@@ -55,7 +61,8 @@ def environment() -> dict[str, str]:
 
 def run(*options: object, given: str | None = None, charset: str = "utf-8") -> Result:
     """Run a command in this process, with ``charset`` as the terminal's encoding."""
-    return CliRunner(charset).invoke(commands, [str(option) for option in options], input=given)
+    runner = CliRunner(charset, **SEPARATE_STDERR)
+    return runner.invoke(commands, [str(option) for option in options], input=given)
 
 
 async def command(*options: object, given: str | None = None) -> Result:

@@ -31,7 +31,8 @@ def check_config(tmp_path):
         file = tmp_path / "agent.toml"
         file.write_bytes(text.encode(encoding))
         result = run("agent", "--config", file, "--check-config", *options)
-        return result.output.replace(str(file), "FILE"), result.exit_code
+        output = result.stdout + result.stderr
+        return output.replace(str(file), "FILE"), result.exit_code
 
     return check
 

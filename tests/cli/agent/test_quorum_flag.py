@@ -37,4 +37,4 @@ def test_the_hosts_come_from_the_option_or_the_file(agent_settings, options, ent
 def test_check_config_judges_the_hosts_without_a_lookup(options, exit_code, output):
     result = run("agent", "--bind", "127.0.0.1", "--check-config", *options)
     assert result.exit_code == exit_code
-    assert output in result.output
+    assert output in result.stdout + result.stderr

@@ -41,7 +41,7 @@ def member(name, state="alive", why=WHY, age=150, **tags):
 async def output_of(*options, code=0):
     done = await command(*options)
     assert done.exit_code == code, done.output
-    return done.output
+    return done.stdout + done.stderr
 
 
 # -- text output ------------------------------------------------------------------------
