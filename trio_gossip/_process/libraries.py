@@ -32,7 +32,13 @@ def is_exiting() -> bool:
     return bool(getattr(threading, "_SHUTTING_DOWN", False))
 
 
-def has_green_threads() -> bool:
+def refuse_green_threads() -> None:
+    """Raise RuntimeError if gevent or eventlet has patched the program."""
+    if _is_patched():
+        raise RuntimeError("a member needs a real thread: gevent or eventlet patched threading")
+
+
+def _is_patched() -> bool:
     """Return whether gevent or eventlet has patched a part of Python that a member needs."""
     for patchable in (socket.socket, threading.get_ident):
         module = getattr(patchable, "__module__", None) or ""

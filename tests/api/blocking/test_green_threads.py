@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from trio_gossip import start_member
+from trio_gossip import open_member, start_member
 
 
 def replacement(module):
@@ -37,3 +37,10 @@ def test_another_librarys_socket_is_accepted(monkeypatch):
     monkeypatch.setattr(socket, "socket", replacement("gevent_free_sockets"))
     with start_member("a", "127.0.0.1:0", leave_linger=0) as cluster:
         assert cluster.is_running
+
+
+async def test_a_member_on_trio_is_refused_too(monkeypatch):
+    monkeypatch.setattr(socket, "socket", replacement("eventlet.greenio.base"))
+    with pytest.raises(RuntimeError, match="gevent or eventlet"):
+        async with open_member("a", "127.0.0.1:0"):
+            pass
