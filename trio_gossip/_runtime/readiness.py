@@ -13,7 +13,7 @@ from trio_gossip._runtime.watchdog import WATCHDOG_SECONDS, LoopWatchdog, poll_i
 from trio_gossip.engine.outputs import Remark
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
 
     from trio_gossip._model.events import MemberEvent
     from trio_gossip._runtime.host import Host
@@ -53,6 +53,8 @@ class Readiness(Feature):
     Attributes:
         listeners: Called after each change.
         has_had_peers: Whether this member has ever known another one.
+        ask_peers: Set while the first join continues after it has reached a peer. It finds out
+            whether a peer is established, and if so calls :meth:`record_cluster_found`.
         lease_ends_at: When the lease of the setting ``quorum`` ends; infinity without the setting.
     """
 
@@ -61,6 +63,7 @@ class Readiness(Feature):
         self.listeners: list[Callable[[], None]] = []
         self.watchdog = LoopWatchdog()
         self.has_had_peers = False
+        self.ask_peers: Callable[[], Awaitable[None]] | None = None
         self.lease_ends_at = math.inf
         self._clock = trio.lowlevel.current_clock()
         self._holds: dict[Hold, str] = {}
@@ -95,8 +98,17 @@ class Readiness(Feature):
 
     @property
     def is_catching_up(self) -> bool:
-        """Return whether the member may lack shared state or expiring keys that exist elsewhere."""
-        return self.is_searching or any(hold in self._holds for hold in _CATCHING_UP)
+        """Return whether the member may lack shared state or expiring keys that exist elsewhere.
+
+        While ``ask_peers`` is set, False is only certain once ``is_searching`` is False too.
+        """
+        has_joined_nobody = self.is_searching and self.ask_peers is None
+        return has_joined_nobody or any(hold in self._holds for hold in _CATCHING_UP)
+
+    def record_peer_joined(self, ask_peers: Callable[[], Awaitable[None]]) -> None:
+        """Record that the first join has reached a peer, which may be established."""
+        self.ask_peers = ask_peers
+        self._notify()
 
     @property
     def is_searching(self) -> bool:
@@ -106,6 +118,7 @@ class Readiness(Feature):
     def record_cluster_found(self) -> None:
         """Record that the member has joined an established peer. That does not make it ready."""
         self._has_found_cluster = True
+        self.ask_peers = None
         self._notify()
 
     @property

@@ -5,7 +5,7 @@ from contextlib import AsyncExitStack
 import pytest
 import trio
 
-from trio_gossip import CallTimeoutError, open_member
+from trio_gossip import CallTimeoutError, MemberJoined, open_member
 
 SILENT = "10.0.0.9"
 
@@ -40,6 +40,28 @@ async def test_a_member_that_has_joined_an_established_peer_takes_its_calls(netw
         assert not new.is_ready, "the join continues"
         for key in map(str, range(20)):
             assert await old.ask_owner(key, "who") == old.owners(key)[0].name.encode()
+
+
+@pytest.mark.history(4, quick=2)
+async def test_a_hand_over_at_the_moment_of_the_join_reaches_the_new_owner(network, nursery):
+    async with AsyncExitStack() as stack:
+        old = await start(network, stack, "old", "10.0.0.1", [])
+        await old.wait_ready()
+        new = await stack.enter_async_context(network.cluster("new", cluster="shop"))
+
+        @new.answers("who")
+        async def who(question):
+            return b"new"
+
+        with old.events() as events:
+            nursery.start_soon(new.join, [str(old.local.address), f"{SILENT}:7946"])
+            async for event in events:
+                if isinstance(event, MemberJoined) and event.member.name == "new":
+                    break
+        for key in map(str, range(20)):
+            assert await old.ask_owner(key, "who") == old.owners(key)[0].name.encode()
+        assert not new.is_ready, "the join continues"
+        await new.wait_ready()
 
 
 @pytest.mark.parametrize("names", [["first"], ["first", "second", "third"]])

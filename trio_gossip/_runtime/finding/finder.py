@@ -47,9 +47,9 @@ search continues, and counts in a later round.
 CONCLUSION_SECONDS: Final = 0.25
 """Maximum seconds that the first join waits for the verdict on readiness before it returns."""
 
-ESTABLISHED_POLL_SECONDS: Final = (0.05, 1.0)
-"""The first and the longest pause before a member whose first join continues asks the peers that it
-has joined whether they are established.
+ASK_PEERS_SECONDS: Final = 1.0
+"""Maximum seconds for which a joining member holds a call for an owner, while it asks the peers
+that it has joined whether they are established. It then refuses the call as not ready.
 """
 
 
@@ -103,8 +103,8 @@ class Finder(Feature):
 
         self._nursery: ProtectedNursery  # opened by run, which starts before the first join
         self._is_running = False
-        self._asking: trio.CancelScope | None = None
-        """The scope of :meth:`_ask_peers`, once the first join has reached a peer."""
+        self._asking: trio.Event | None = None
+        """While the peers are being asked, an event that is set when that has ended."""
         self._pause = trio.CancelScope()
         """The pause before the next round. Cancelling it starts a new pause, without a round."""
         self._users_checked_version = -1
@@ -181,22 +181,26 @@ class Finder(Feature):
 
     def joined_peer(self) -> None:
         """Handle a successful join through one address. The join of other seeds may continue."""
-        if self._is_native and self._readiness.is_searching and self._asking is None:
-            self._asking = trio.CancelScope()
-            self._nursery.start_soon(self._ask_peers, self._asking)
+        if self._is_native and self._readiness.is_searching:
+            self._readiness.record_peer_joined(self._ask_peers)
 
-    async def _ask_peers(self, scope: trio.CancelScope) -> None:
-        """Ask until the join ends or a peer is established, so that a silent seed hides no data.
+    async def _ask_peers(self) -> None:
+        """Find out whether a peer is established. Concurrent callers share one question.
 
         A peer that is joining too may only be a neighbour that waits for the same seeds.
         """
-        pause, longest_pause = ESTABLISHED_POLL_SECONDS
-        with scope:
-            await trio.sleep(pause)  # most joins have ended by then, and need not ask
-            while not await self._refusals.has_established_peer():
-                pause = min(2 * pause, longest_pause)
-                await trio.sleep(pause)
-            self._readiness.record_cluster_found()
+
+        async def ask(ended: trio.Event) -> None:
+            with trio.move_on_after(ASK_PEERS_SECONDS):
+                if await self._refusals.has_established_peer():
+                    self._readiness.record_cluster_found()
+            self._asking = None
+            ended.set()
+
+        if self._asking is None:
+            self._asking = trio.Event()
+            self._host.nursery.start_soon(ask, self._asking)  # it outlasts a cancelled caller
+        await self._asking.wait()
 
     @asynccontextmanager
     async def _ending_join(self) -> AsyncGenerator[None]:
@@ -232,9 +236,8 @@ class Finder(Feature):
     def _conclude(self) -> None:
         self.finding.conclude()
         if self.finding.stage is StartStage.SETTLED:
+            self._readiness.ask_peers = None
             self._readiness.set(Hold.JOINING, None)
-            if self._asking is not None:
-                self._asking.cancel()
 
     async def search_own_host(self) -> JoinResult | None:
         """Join the members on this host. Return None if it has no process that may be one."""
