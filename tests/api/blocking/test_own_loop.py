@@ -200,6 +200,20 @@ def test_ask_all_yields_the_other_responses_before_it_raises():
     run(test)
 
 
+def test_ask_all_with_a_timeout_ends_with_the_other_responses():
+    async def test(site):
+        site.peer.answers("load")(lambda _: b"1")
+
+        @site.web.answers("load")
+        async def own(_):
+            return b"2"
+
+        with site.view.ask_all({}, "load", timeout=1) as replies:
+            assert list(replies) == [("peer", b"1")]
+
+    run(test)
+
+
 def test_a_read_in_the_loop_keeps_the_timeout_of_its_view():
     async def test(site):
         released = threading.Event()
