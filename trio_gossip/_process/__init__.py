@@ -54,8 +54,6 @@ promises are in ``docs/shutdown_rules.rst``, unless another page is named.
       exit ends only its run.
     * Bytecode and error texts: a function that needs the loop only to make the awaitable that it
       returns still works (``job_rules.rst``).
-``django_caches``
-    * The storage of Django's cache clients: each worker thread reuses its own (``frameworks.rst``).
 ``django_connections``
     * Django's connections of a thread: jobs and handlers keep and release them as requests do
       (``frameworks.rst``).
