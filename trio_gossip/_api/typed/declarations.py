@@ -7,11 +7,12 @@ import re
 import string
 from enum import Enum
 from types import NoneType
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, TypeVar, cast, overload
 from uuid import UUID
 
 from trio_gossip._api.typed.conversion import Codec
 from trio_gossip._api.typed.error_codec import ErrorCodec
+from trio_gossip._model.error_groups import errors_in
 from trio_gossip._model.errors import AnswerError, DeclaredError, LocalProtocolError
 from trio_gossip._model.members import name_error
 from trio_gossip._util.exports import exported_from
@@ -101,10 +102,15 @@ class BaseCall(Generic[Request, Response_co]):
 
     def _raise_if_declared(self, error: Exception) -> None:
         """Raise what the server sends in place of a declared error, or of a subclass of one."""
-        for kind in type(error).__mro__:
-            codec = self._errors.get(kind.__name__)
-            if codec is not None and codec.kind is kind:
-                raise DeclaredError(kind.__name__, str(error), codec.dump(error)) from error
+        # A handler's contract must not change when it gains a nursery, which wraps its one error.
+        inside = errors_in(error)
+        candidates = [*inside, error] if len(inside) == 1 else [error]
+        for candidate in candidates:
+            for kind in type(candidate).__mro__:
+                codec = self._errors.get(kind.__name__)
+                if codec is not None and codec.kind is kind:
+                    fields = codec.dump(cast("Exception", candidate))
+                    raise DeclaredError(kind.__name__, str(candidate), fields) from error
 
 
 @exported_from("trio_gossip")

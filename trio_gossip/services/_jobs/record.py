@@ -10,6 +10,8 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import Final, NamedTuple
 
+from trio_gossip._model.error_groups import message_of
+
 TOKEN_MAX: Final = 2**62
 """Highest accepted fencing token, chosen so that a next token always exists. A message with a
 higher token is dropped.
@@ -269,10 +271,7 @@ class Failure(NamedTuple):
     @classmethod
     def of(cls, error: BaseException) -> Failure:
         """Return the name of an exception's type, and the start of its message in one line."""
-        try:
-            message = " ".join(str(error)[: 4 * TEXT_BYTES_MAX].split())
-        except Exception:  # a broken __str__ must not end the schedule
-            message = ""
+        message = " ".join(message_of(error)[: 4 * TEXT_BYTES_MAX].split())
         return cls(_cut(type(error).__name__, ERROR_BYTES_MAX), _cut(message, TEXT_BYTES_MAX))
 
 
