@@ -72,6 +72,7 @@ def test_a_config_file_may_be_utf_8_or_utf_16_with_either_line_ending(check_conf
         ("set = {floor_silent = '6,5'}", "floor_silent must be a number, such as 2.5, not '6,5'"),
         ("set = {summaries = 'perhaps'}", "summaries must be true or false"),
         ("set = {wire = 'serf'}", "wire has its own option: use --wire"),
+        ("[set]\nexpiring_records_max = 5000", "put expiring-records-max at the top of this file"),
         ("set = {admit = 'x'}", "admit is a function"),
         ("set = 'quiet'", "'quiet' must be NAME=VALUE"),
         ("bind = '::1'\nset = {floor_silent = nan}", "floor_silent"),

@@ -7,7 +7,7 @@ import tomllib
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from trio_gossip._bootstrap.options.option import hint, normalized, spellings
-from trio_gossip._bootstrap.options.settings import SETTINGS
+from trio_gossip._bootstrap.options.settings import SETTINGS, OwnOptionError
 from trio_gossip._bootstrap.options.table import BY_NAME, OPTIONS
 from trio_gossip._model.errors import ConfigError
 from trio_gossip._util.text import BadInputError, in_one_line, read_text
@@ -120,6 +120,9 @@ def _values(option: Option, name: str, value: Any) -> list[Any]:
         raise ValueError(f"{name} must be {wanted}{shown}")
     try:
         return [option.parse(str(part)) for part in parts]
+    except OwnOptionError as error:
+        place = f"or put {error.option.name} at the top of this file, above [set]"
+        raise ValueError(f"{name}: {error}, {place}") from None
     except ValueError as error:
         raise ValueError(f"{name}: {error}") from None
 

@@ -21,6 +21,14 @@ SETTINGS: Final = {name: str(field.type) for name, field in attrs.fields_dict(Co
 """The type annotation of each ``Config`` field, as a string."""
 
 
+class OwnOptionError(ValueError):
+    """A setting that is given as a ``NAME=VALUE`` pair, although it has an option of its own."""
+
+    def __init__(self, name: str, option: Option) -> None:
+        super().__init__(f"{name} has its own option: use {_spell(option)}")
+        self.option = option
+
+
 def parse_settings(text: str, options: Sequence[Option]) -> dict[str, Any]:
     """Parse one or more ``NAME=VALUE`` pairs. If a name repeats, its last value wins.
 
@@ -43,7 +51,7 @@ def parse_settings(text: str, options: Sequence[Option]) -> dict[str, Any]:
             raise ValueError(f"unknown setting {written!r}{hint(name, known)}")
         for option in options:
             if option.key == name:
-                raise ValueError(f"{name} has its own option: use {_spell(option)}")
+                raise OwnOptionError(name, option)
         if "Callable" in SETTINGS[name]:
             raise ValueError(f"{name} is a function: only a program can set it")
         settings[name] = _value(name, SETTINGS[name], unquoted(value.strip()))
