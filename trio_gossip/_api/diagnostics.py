@@ -265,7 +265,11 @@ class DiagnosticsMixin:
         driver = self._driver
         driver.own_thread.check()
         sides = (driver.rpc_client, driver.rpc_server)
-        return [totals for side in sides for totals in side.tally.totals(side.open_streams())]
+        return [
+            totals
+            for side in sides
+            for totals in side.tally.totals(side.open_streams(), side.open_calls())
+        ]
 
     def _call_figures(self) -> list[CallFigures]:
         """Return the figures of those calls for the last minutes."""
@@ -273,7 +277,11 @@ class DiagnosticsMixin:
         driver.own_thread.check()
         now = trio.current_time()
         sides = (driver.rpc_client, driver.rpc_server)
-        return [row for side in sides for row in side.tally.figures(side.open_streams(), now)]
+        return [
+            row
+            for side in sides
+            for row in side.tally.figures(side.open_streams(), now, side.open_calls())
+        ]
 
     def _describe_skipped(self) -> str:
         """Return the advice for live peers that confirm no expiring keys, or an empty string."""

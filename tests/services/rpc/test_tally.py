@@ -25,7 +25,8 @@ def rows(*tallies, now=1000.0, streams=()):
         ({"answered": 18, "raised": 1}, True),
         ({"answered": 18, "lost": 1}, True),
         ({"answered": 18, "timed_out": 1, "refused": 100}, True),
-        ({"refused": 5, "invalid": 5, "withdrawn": 5}, False),
+        ({"answered": 18, "invalid": 1}, True),
+        ({"refused": 5, "withdrawn": 5}, False),
     ],
 )
 def test_a_name_fails_at_once_above_five_percent(counts, is_failing):

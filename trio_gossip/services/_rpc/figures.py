@@ -23,6 +23,15 @@ MINUTE_BUCKETS: Final = 6
 FAILING_SHARE: Final = 0.05
 """Share of errors among a name's calls in the last minute above which the name is failing."""
 
+UNANSWERED_MIN: Final = 3
+"""Number of calls that must end unanswered in a row before their name, or a member, is failing."""
+
+SILENCE_SECONDS: Final = 30.0
+"""Seconds for which such a name must also have had no answer, unless it has never had one."""
+
+MINUTE_SECONDS: Final = MINUTE_BUCKETS * BUCKET_SECONDS
+"""Seconds after its latest unanswered call for which such a name or member is failing."""
+
 Side: TypeAlias = Literal["made", "served"]
 
 
@@ -32,6 +41,26 @@ class Counts(NamedTuple):
     calls: int
     errors: int
     refusals: int
+
+
+class Details(NamedTuple):
+    """The figures that a process of version 0.8 neither sends nor accepts.
+
+    Attributes:
+        answer_age: The seconds since the latest answer, or None if there has been none.
+        unanswered_ages: The seconds since each of the last ``UNANSWERED_MIN`` unanswered calls.
+        last_unanswered: The outcome of the latest of them, or an empty string.
+        failing_members: The members at which this caller's attempts keep ending in an error.
+        withdrawn: The number of withdrawn calls in each period of the history.
+    """
+
+    answer_age: float | None
+    unanswered_ages: list[float]
+    last_unanswered: str
+    failing_members: list[str]
+    open_calls: int
+    oldest_open_seconds: float
+    withdrawn: list[int]
 
 
 class CallFigures(NamedTuple):
@@ -44,6 +73,7 @@ class CallFigures(NamedTuple):
         longest: The duration of the longest of them.
         last_error: The name of the latest error's type, however long ago that was.
         history: The counts of the last ``BUCKETS_KEPT`` periods, oldest first.
+        details: None if the figures come from a process of version 0.8.
     """
 
     name: str | None
@@ -56,6 +86,7 @@ class CallFigures(NamedTuple):
     last_error: str | None
     last_error_seconds_ago: float | None
     history: list[Counts]
+    details: Details | None = None
 
 
 def add_columns(rows: Iterable[Sequence[int]]) -> list[int]:
@@ -71,14 +102,14 @@ def call_table(figures_by_member: Iterable[tuple[str, list[CallFigures] | None]]
     """
     workers: list[str] = []
     missing: list[str] = []
-    groups: dict[tuple[str | None, Side], list[CallFigures]] = {}
+    groups: dict[tuple[str | None, Side], list[tuple[str, CallFigures]]] = {}
     for member, figures in figures_by_member:
         if figures is None:
             missing.append(member)
             continue
         workers.append(member)
         for part in figures:
-            groups.setdefault((part.name, part.side), []).append(part)
+            groups.setdefault((part.name, part.side), []).append((member, part))
     rows = sorted((_row(parts) for parts in groups.values()), key=_position)
     return {"bucket_seconds": BUCKET_SECONDS, "workers": workers, "missing": missing, "calls": rows}
 
@@ -87,8 +118,16 @@ def _position(row: dict[str, Any]) -> tuple[bool, bool, str, str]:
     return not row["is_failing"], row["name"] is None, row["name"] or "", row["side"]
 
 
-def _row(parts: list[CallFigures]) -> dict[str, Any]:
+def _row(parts_by_member: list[tuple[str, CallFigures]]) -> dict[str, Any]:
     """Add up the figures that several members have for one name and side."""
+    parts = [part for _, part in parts_by_member]
+    details = [_details_of(part) for part in parts]
+    is_unanswered = _is_unanswered(details)
+    failing_members = _failing_members(parts_by_member)
+    unanswered_last = min(details, key=lambda each: min(each.unanswered_ages, default=math.inf))
+    open_calls = sum(each.open_calls for each in details)
+    oldest_open = max(each.oldest_open_seconds for each in details)
+
     # The members have different clocks, so their periods are matched by age.
     periods = zip(*(part.history for part in parts), strict=True)
     history = [Counts(*add_columns(period)) for period in periods]
@@ -100,17 +139,65 @@ def _row(parts: list[CallFigures]) -> dict[str, Any]:
     return {
         "name": parts[0].name,
         "side": parts[0].side,
-        "is_failing": error_share > FAILING_SHARE,
+        "is_failing": error_share > FAILING_SHARE or is_unanswered or bool(failing_members),
+        "is_unanswered": is_unanswered,
+        "last_unanswered": unanswered_last.last_unanswered or None,
+        "failing_members": failing_members,
         "rate": sum(part.rate for part in parts),
         "error_share": error_share,
         "refusal_rate": sum(part.refusal_rate for part in parts),
         "latency_median": _quantile(0.5, durations, longest),
         "latency_p99": _quantile(0.99, durations, longest),
         "open_streams": sum(part.open_streams for part in parts),
+        "open_calls": open_calls,
+        "oldest_open_seconds": oldest_open if open_calls else None,
         "last_error": failed_last.last_error,
         "last_error_seconds_ago": failed_last.last_error_seconds_ago,
         "history": [counts._asdict() for counts in history],
+        "withdrawn_history": add_columns(each.withdrawn for each in details),
     }
+
+
+def _details_of(figures: CallFigures) -> Details:
+    """Return the details of figures, or else what the history of a 0.8 process tells of them."""
+    if figures.details is not None:
+        return figures.details
+    # Any call without an error may have been answered, so it must not let the name seem silent.
+    answer_ages = (
+        periods_ago * BUCKET_SECONDS
+        for periods_ago, counts in enumerate(reversed(figures.history))
+        if counts.calls > counts.errors
+    )
+    return Details(
+        answer_age=next(answer_ages, None),
+        unanswered_ages=[],
+        last_unanswered="",
+        failing_members=[],
+        open_calls=figures.open_streams,
+        oldest_open_seconds=0.0,
+        withdrawn=[0] * BUCKETS_KEPT,
+    )
+
+
+def _is_unanswered(details: list[Details]) -> bool:
+    """Return whether several calls have ended unanswered, one of them lately, and none answered."""
+    answer_ages = [each.answer_age for each in details if each.answer_age is not None]
+    silence = min(answer_ages, default=math.inf)
+    if silence < SILENCE_SECONDS:
+        return False
+    ages = [age for each in details for age in each.unanswered_ages if age < silence]
+    return len(ages) >= UNANSWERED_MIN and min(ages) < MINUTE_SECONDS
+
+
+def _failing_members(parts_by_member: list[tuple[str, CallFigures]]) -> list[str]:
+    """Return the members that fail every call, by their own account or by that of a caller."""
+    names = set[str]()
+    for member, part in parts_by_member:
+        details = _details_of(part)
+        names.update(details.failing_members)
+        if part.side == "served" and _is_unanswered([details]):
+            names.add(member)
+    return sorted(names)
 
 
 def _error_age(figures: CallFigures) -> float:
@@ -135,6 +222,11 @@ def _quantile(share: float, durations: list[int], longest: float) -> float | Non
 def encode_figures(figures: list[CallFigures]) -> bytes:
     """Encode a member's figures for the process that serves the page."""
     return json.dumps(figures).encode()
+
+
+def encode_without_details(figures: list[CallFigures]) -> bytes:
+    """Encode the figures for a process of version 0.8, which refuses a further field."""
+    return json.dumps([each[:-1] for each in figures]).encode()
 
 
 def decode_figures(data: bytes) -> list[CallFigures] | None:
@@ -170,4 +262,21 @@ def _decode_one(*fields: Any) -> CallFigures:
         last_error=None if sent.last_error is None else str(sent.last_error),
         last_error_seconds_ago=None if error_age is None else float(error_age),
         history=[Counts(*map(int, counts)) for counts in sent.history],
+        details=None if sent.details is None else _decode_details(*sent.details),
+    )
+
+
+def _decode_details(*fields: Any) -> Details:
+    """Convert each field to its type, and ignore the fields that a later version may add."""
+    sent = Details(*fields[: len(Details._fields)])
+    if len(sent.withdrawn) != BUCKETS_KEPT:
+        raise ValueError("details of another form")
+    return Details(
+        answer_age=None if sent.answer_age is None else float(sent.answer_age),
+        unanswered_ages=[float(age) for age in sent.unanswered_ages],
+        last_unanswered=str(sent.last_unanswered),
+        failing_members=[str(name) for name in sent.failing_members],
+        open_calls=int(sent.open_calls),
+        oldest_open_seconds=float(sent.oldest_open_seconds),
+        withdrawn=[int(count) for count in sent.withdrawn],
     )

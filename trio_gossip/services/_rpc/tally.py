@@ -2,6 +2,9 @@
 
 A call is counted when it ends, in the newest bucket of its name's ring. The ring has no timer: it
 advances when the next call ends, and a reader takes the buckets that are absent as empty.
+
+Outcomes are counted for each attempt. Apart from them, a name keeps track of *responses* (answers,
+and streams that have yielded an item) and of *unanswered* calls, which together show an outage.
 """
 
 from __future__ import annotations
@@ -12,12 +15,16 @@ from collections import Counter, defaultdict, deque
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from trio_gossip._util.histogram import BOUNDS, Histogram
+from trio_gossip._util.lru import LRUDict
 from trio_gossip.services._rpc.figures import (
     BUCKET_SECONDS,
     BUCKETS_KEPT,
     MINUTE_BUCKETS,
+    MINUTE_SECONDS,
+    UNANSWERED_MIN,
     CallFigures,
     Counts,
+    Details,
     Side,
     add_columns,
 )
@@ -33,6 +40,16 @@ again for those that it serves. Further names are counted together.
 ERROR_TYPE_CHARACTERS: Final = 100
 """Maximum characters that are kept of the type of a call's last error. The rest is cut off."""
 
+FAILING_MEMBERS_MAX: Final = 20
+"""Maximum number of members whose consecutive errors a caller counts for one name. The member whose
+latest error is oldest is dropped.
+"""
+
+RACE_SECONDS: Final = 1.0
+"""Seconds within which a withdrawn call is taken for the loser of a race, and not as unanswered:
+after an answer of its name, or after the start of its handler.
+"""
+
 BUILT_IN_PREFIX: Final = "trio-gossip "
 """The start of the names of the library's own handlers. Their calls are neither traced nor counted
 by name.
@@ -43,7 +60,7 @@ OUTCOMES: Final[dict[Side, tuple[str, ...]]] = {
     "served": ("answered", "raised", "refused", "busy", "full", "invalid", "withdrawn"),
 }
 
-ERRORS: Final = ("raised", "lost", "timed_out")
+ERRORS: Final = ("raised", "lost", "timed_out", "invalid")
 """The outcomes that count against a name."""
 
 REFUSALS: Final = ("refused", "busy", "full")
@@ -58,6 +75,25 @@ class CallTotals(NamedTuple):
     outcomes: dict[str, int]
     durations: Histogram
     open_streams: int
+    responded: int
+    unanswered: int
+    open_calls: int
+    oldest_open_seconds: float
+
+
+class OpenCall(NamedTuple):
+    """A call that has not ended, with its age. ``has_items`` is set once a stream has yielded."""
+
+    name: str
+    seconds: float
+    has_items: bool = False
+
+
+class _Streak(NamedTuple):
+    """The consecutive errors at one member, and the time of the latest."""
+
+    errors: int
+    latest: float
 
 
 class _Bucket:
@@ -102,6 +138,9 @@ class _Ring:
     Attributes:
         newest: The only bucket that a call's end changes, which keeps counting cheap.
         newest_ends: The time from which a call needs a new bucket.
+        responded: The number of responses among the calls that have ended.
+        unanswered_at: The times of the latest unanswered calls.
+        streaks: The errors of each member since its last response.
     """
 
     def __init__(self) -> None:
@@ -109,6 +148,12 @@ class _Ring:
         self.newest_ends = -math.inf
         self.last_error: str | None = None
         self.last_error_at = 0.0
+        self.responded = 0
+        self.responded_at = -math.inf
+        self.unanswered = 0
+        self.unanswered_at: deque[float] = deque(maxlen=UNANSWERED_MIN)
+        self.last_unanswered = ""
+        self.streaks: LRUDict[str, _Streak] = LRUDict()
         self._buckets: deque[_Bucket] = deque(maxlen=BUCKETS_KEPT)
         self._before_newest = _Bucket()
         """The sum of all earlier buckets, including those that the ring has dropped."""
@@ -120,6 +165,40 @@ class _Ring:
         self.newest_ends = (self.newest.number + 1) * BUCKET_SECONDS
         self._buckets.append(self.newest)
 
+    def record_unanswered(self, outcome: str, now: float) -> None:
+        """Count an unanswered call, unless an answer has just made it unnecessary."""
+        if outcome == "withdrawn" and now - self.responded_at < RACE_SECONDS:
+            return
+        self.unanswered += 1
+        self.unanswered_at.append(now)
+        self.last_unanswered = outcome
+
+    def extend_streak(self, member: str, now: float) -> None:
+        """Count an error of an attempt at a member."""
+        previous = self.streaks.get(member)
+        errors = 1 if previous is None else previous.errors + 1
+        self.streaks.put(member, _Streak(errors, now), FAILING_MEMBERS_MAX)
+
+    def details(self, open_calls: list[OpenCall], now: float) -> Details:
+        """Return the recent responses and unanswered calls, given the calls that are open."""
+        answer_age = now - self.responded_at if self.responded else None
+        if any(call.has_items for call in open_calls):
+            answer_age = 0.0
+        failing_members = [
+            member
+            for member, streak in self.streaks.items()
+            if streak.errors >= UNANSWERED_MIN and now - streak.latest < MINUTE_SECONDS
+        ]
+        return Details(
+            answer_age=answer_age,
+            unanswered_ages=[now - at for at in self.unanswered_at],
+            last_unanswered=self.last_unanswered,
+            failing_members=failing_members,
+            open_calls=len(open_calls),
+            oldest_open_seconds=_oldest(open_calls),
+            withdrawn=[bucket.outcomes.get("withdrawn", 0) for bucket in self.history(now)],
+        )
+
     def total(self) -> _Bucket:
         """Return the sum of all calls so far."""
         return _sum_of([self._before_newest, self.newest])
@@ -130,6 +209,10 @@ class _Ring:
         end = int(now // BUCKET_SECONDS) + 1
         empty = _Bucket()
         return [by_number.get(number, empty) for number in range(end - BUCKETS_KEPT, end)]
+
+
+def _oldest(open_calls: list[OpenCall]) -> float:
+    return max((call.seconds for call in open_calls), default=0.0)
 
 
 def _ring_for(name: str, rings: dict[str | None, _Ring]) -> _Ring:
@@ -147,8 +230,21 @@ class CallTally:
         self._side: Side = side
         self._rings: dict[str | None, _Ring] = {}
 
-    def record(self, name: str, outcome: str, seconds: float, now: float, error: str = "") -> None:
-        """Count a call that has just ended.
+    def record(
+        self,
+        name: str,
+        outcome: str,
+        seconds: float,
+        now: float,
+        error: str = "",
+        *,
+        member: str = "",
+        has_items: bool = False,
+    ) -> None:
+        """Count an attempt that has just ended.
+
+        A caller's refused or withdrawn attempt is not yet an unanswered call, since the call may go
+        on elsewhere, or wait. See ``record_unanswered``.
 
         Args:
             name: The name of the handler.
@@ -156,6 +252,8 @@ class CallTally:
             seconds: The call's duration, which is ignored for a refusal.
             now: The current time.
             error: The name of the error's type, if the outcome is one of ``ERRORS``.
+            member: The member that was called, if this is the caller's side.
+            has_items: Whether it is a streaming call that has yielded an item.
         """
         ring = self._rings.get(name)
         if ring is None:
@@ -164,6 +262,18 @@ class CallTally:
             ring = _ring_for(name, self._rings)
         if now >= ring.newest_ends:
             ring.advance(now)
+
+        if outcome == "answered" or has_items:
+            ring.responded += 1
+            ring.responded_at = now
+            if ring.streaks:
+                ring.streaks.pop(member, None)
+        elif outcome in ERRORS:
+            ring.record_unanswered(outcome, now)
+            if member:
+                ring.extend_streak(member, now)
+        elif outcome == "withdrawn" and self._side == "served" and seconds >= RACE_SECONDS:
+            ring.record_unanswered(outcome, now)
 
         bucket = ring.newest
         bucket.outcomes[outcome] += 1
@@ -177,19 +287,43 @@ class CallTally:
             ring.last_error = error[:ERROR_TYPE_CHARACTERS]
             ring.last_error_at = now
 
-    def totals(self, streams: Iterable[str]) -> Iterator[CallTotals]:
-        """Yield the totals of each name, given the name of each open stream."""
-        for name, ring, open_streams in self._with_streams(streams):
+    def record_unanswered(self, name: str, outcome: str, now: float) -> None:
+        """Count a call that this member has made, and that has ended as refused or withdrawn."""
+        if not name.startswith(BUILT_IN_PREFIX):
+            _ring_for(name, self._rings).record_unanswered(outcome, now)
+
+    def forget_member(self, member: str) -> None:
+        """Forget a member's errors, which say nothing about a new process of that name."""
+        for ring in self._rings.values():
+            ring.streaks.pop(member, None)
+
+    def totals(
+        self, streams: Iterable[str], calls: Iterable[OpenCall] = ()
+    ) -> Iterator[CallTotals]:
+        """Yield the totals of each name, given the names of open streams, and all open calls."""
+        for name, ring, open_streams, open_calls in self._with_open(streams, calls):
             total = ring.total()
             outcomes = {outcome: total.outcomes[outcome] for outcome in OUTCOMES[self._side]}
             durations = Histogram(BOUNDS, tuple(total.durations), total.seconds)
-            yield CallTotals(name, self._side, outcomes, durations, open_streams)
+            yield CallTotals(
+                name=name,
+                side=self._side,
+                outcomes=outcomes,
+                durations=durations,
+                open_streams=open_streams,
+                responded=ring.responded + sum(call.has_items for call in open_calls),
+                unanswered=ring.unanswered,
+                open_calls=len(open_calls),
+                oldest_open_seconds=_oldest(open_calls),
+            )
 
-    def figures(self, streams: Iterable[str], now: float) -> Iterator[CallFigures]:
-        """Yield the recent figures of each name, given the name of each open stream."""
+    def figures(
+        self, streams: Iterable[str], now: float, calls: Iterable[OpenCall] = ()
+    ) -> Iterator[CallFigures]:
+        """Yield the recent figures of each name. The arguments are as for ``totals``."""
         # The last minute includes the bucket in progress, so that a failure shows at once.
         minute_seconds = (MINUTE_BUCKETS - 1) * BUCKET_SECONDS + now % BUCKET_SECONDS
-        for name, ring, open_streams in self._with_streams(streams):
+        for name, ring, open_streams, open_calls in self._with_open(streams, calls):
             history = ring.history(now)
             minute = _sum_of(history[-MINUTE_BUCKETS:])
             counts = minute.counts()
@@ -204,10 +338,17 @@ class CallTally:
                 last_error=ring.last_error,
                 last_error_seconds_ago=now - ring.last_error_at if ring.last_error else None,
                 history=[bucket.counts() for bucket in history],
+                details=ring.details(open_calls, now),
             )
 
-    def _with_streams(self, streams: Iterable[str]) -> list[tuple[str | None, _Ring, int]]:
-        """Return each name with its ring and its open streams, even if no call of it has ended."""
+    def _with_open(
+        self, streams: Iterable[str], calls: Iterable[OpenCall]
+    ) -> list[tuple[str | None, _Ring, int, list[OpenCall]]]:
+        """Return each name with its ring, open streams and open calls, even if none has ended."""
         rings = dict(self._rings)  # reading must not use up names
         open_streams = Counter(_ring_for(name, rings) for name in streams)
-        return [(name, ring, open_streams[ring]) for name, ring in rings.items()]
+        open_calls: defaultdict[_Ring, list[OpenCall]] = defaultdict(list)
+        for call in calls:
+            if not call.name.startswith(BUILT_IN_PREFIX):
+                open_calls[_ring_for(call.name, rings)].append(call)
+        return [(name, ring, open_streams[ring], open_calls[ring]) for name, ring in rings.items()]
