@@ -84,3 +84,10 @@ async def test_a_worker_that_hangs_or_replies_nonsense_is_named(reply, nursery, 
             nursery.start_soon(respond)
         table = await get_calls(http)
     assert (table["workers"], table["missing"]) == (["a"], ["other"])
+
+
+async def test_a_worker_that_fails_every_call_is_named_by_the_one_that_serves_the_page():
+    async with dividing_worker("a", [1] * 100) as http, dividing_worker("b", [0] * 3, http):
+        await wait_for(http, {"a": 1, "b": 1})
+        table = await get_calls(http)
+    assert [row["failing_members"] for row in table["calls"]] == [["b"], ["b"]]

@@ -249,3 +249,23 @@ async def test_a_name_with_nothing_but_refusals_stands_out(gossip_network, brows
                 await a.ask_any("role=absent", name, b"")
         async with open_page(browser, a) as page:
             assert await page.each("#call-rows .suspect b", "innerText") == ["refused"]
+
+
+@pytest.mark.long
+@pytest.mark.sockets
+async def test_the_page_shows_a_handler_that_hangs(gossip_network, browser):  # noqa: F811 - the imported fixture
+    async def hang(question):
+        await trio.sleep_forever()
+
+    async with gossip_network.clusters("a") as (a,), open_page(browser, a) as page:
+        a.answers("render")(hang)
+        async with trio.open_nursery() as nursery:
+            for _ in range(3):
+                nursery.start_soon(a.ask, "a", "render")
+            await gossip_network.run_for(5)
+            await page.shows("3 calls open, the oldest began", "#call-rows")
+            await page.shows("No problems", "#summary")
+            nursery.cancel_scope.cancel()
+        await page.shows("render gets no answers: the last call was cancelled", "#summary")
+        assert await page.each("#call-rows rect.withdrawn", "tagName")
+        assert not await page.each("#call-rows rect.answers", "tagName")

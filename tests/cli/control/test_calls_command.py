@@ -1,11 +1,13 @@
 """The command that shows a member's calls."""
 
+import asyncio
 import json
+import threading
 
 import pytest
 
 from tests.cli.processes import run
-from trio_gossip import AnswerError, QuestionRefusedError, start_member
+from trio_gossip import AnswerError, QuestionRefusedError, open_member, start_member
 from trio_gossip._control import handlers
 
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
@@ -58,3 +60,38 @@ def test_a_member_without_the_request_gets_advice(member, monkeypatch):
     done = run("calls")
     assert done.exit_code == 1
     assert "without figures of calls: upgrade it" in done.stderr
+
+
+def test_calls_that_asyncio_cancels_are_unanswered(member):
+    async def give_up_three_times():
+        async with open_member("b", "127.0.0.1:0", join=[member.local.address]) as b:
+            member.answers_json("hang")(hang)
+            for _ in range(3):
+                call = asyncio.ensure_future(b.ask_json("a", "hang", None))
+                await asyncio.to_thread(started.acquire)
+                assert "1, oldest " in run("calls").stdout
+                call.cancel()
+                await asyncio.wait([call])
+            release.set()
+            return b._call_totals()[0].unanswered
+
+    def hang(_):
+        started.release()
+        release.wait(60)
+
+    started = threading.Semaphore(0)
+    release = threading.Event()
+    assert asyncio.run(give_up_three_times()) == 3
+
+
+def test_lines_below_the_table_explain_an_outage(member):
+    member.answers_json("invert")(lambda number: 1 / number)
+    for _ in range(3):
+        with pytest.raises(QuestionRefusedError):
+            member.ask_any("role=absent", "greet", b"")
+        with pytest.raises(AnswerError):
+            member.ask_json("a", "invert", 0)
+    lines = run("calls").stdout.splitlines()
+    assert lines[1].split()[:3] == ["greet", "made", "failing"]
+    assert "greet (made) gets no answers; the last call ended as refused" in lines
+    assert "invert (made) fails every call at a" in lines

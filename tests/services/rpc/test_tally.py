@@ -2,8 +2,13 @@
 
 import pytest
 
-from trio_gossip.services._rpc.figures import call_table, decode_figures, encode_figures
-from trio_gossip.services._rpc.tally import NAMES_MAX, CallTally
+from trio_gossip.services._rpc.figures import (
+    call_table,
+    decode_figures,
+    encode_figures,
+    encode_without_details,
+)
+from trio_gossip.services._rpc.tally import FAILING_MEMBERS_MAX, NAMES_MAX, CallTally
 
 
 def tally_of(now=1000.0, name="work", **counts):
@@ -87,3 +92,36 @@ def test_only_wellformed_figures_are_decoded():
     assert decode_figures(encode_figures([figures])) == [figures]
     for change in ({"rate": float("nan")}, {"name": "\ud800"}, {"history": []}, {"side": []}):
         assert decode_figures(encode_figures([figures._replace(**change)])) is None
+
+
+def test_the_errors_at_a_member_end_with_its_answer_or_its_process():
+    tally = tally_of(answered=1000)
+    for member in ("b", "c", "d") * 3 + ("e",) * 2:
+        tally.record("work", "raised", 0.0, 1000.0, "OSError", member=member)
+    assert rows(tally)[0]["failing_members"] == ["b", "c", "d"]
+    tally.record("work", "answered", 0.0, 1000.0, member="c")
+    tally.forget_member("d")
+    assert rows(tally)[0]["failing_members"] == ["b"]
+    assert rows(tally, now=1060)[0]["failing_members"] == []
+
+
+def test_the_failing_members_of_a_name_are_limited():
+    tally = CallTally("made")
+    for number in range(FAILING_MEMBERS_MAX + 5):
+        for _ in range(3):
+            tally.record("work", "lost", 0.0, 1000.0, "OSError", member=f"member {number}")
+    assert len(rows(tally)[0]["failing_members"]) == FAILING_MEMBERS_MAX
+
+
+def test_unanswered_calls_of_workers_add_up_unless_any_has_an_answer():
+    workers = [CallTally("made") for _ in range(3)]
+    for tally in workers:
+        tally.record_unanswered("work", "withdrawn", 1000.0)
+    assert not rows(*workers[:2])[0]["is_failing"]
+    assert rows(*workers)[0]["is_failing"]
+
+    answered = tally_of(now=990.0, answered=1)
+    assert not rows(*workers, answered)[0]["is_failing"]
+    parts = [("new", list(tally.figures([], 1000.0))) for tally in workers]
+    old = decode_figures(encode_without_details(list(answered.figures([], 1000.0))))
+    assert not call_table([*parts, ("old", old)])["calls"][0]["is_failing"]

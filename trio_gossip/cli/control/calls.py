@@ -14,7 +14,7 @@ from trio_gossip.cli.control.client import ControlResponse, columns, iter_stream
 
 _TITLES: Final = (
     *("call", "side", "state", "calls/s", "errors", "refused/s"),
-    *("median", "p99", "streams", "last error"),
+    *("median", "p99", "streams", "open", "last error"),
 )
 
 
@@ -23,9 +23,11 @@ _TITLES: Final = (
 def calls(*, control: str, as_json: bool) -> None:
     """Show the calls that a member has made and served in the last minute, by name.
 
-    A name is "failing" if over 5 % of its calls raised, timed out or were lost. Failing names come
-    first. Declared errors count as answers, and refusals are shown apart: a name is "refused" if
-    it had nothing else. --json adds the counts of the last five minutes.
+    A name is "failing" if over 5 % of its calls raised, timed out, were lost or were invalid, if
+    several ended unanswered and none was answered, or if one member fails them all. Failing names
+    come first. Declared errors count as answers, and refusals are shown apart: a name is "refused"
+    if it had nothing else. "open" has the calls in progress and the age of the oldest. --json adds
+    the counts of the last five minutes.
     """
     rows = tuple(iter_stream(control, "figures of calls", "calls"))
     show(control, as_json, ControlResponse(rows), _read, _lines)
@@ -44,8 +46,24 @@ def _read(response: ControlResponse) -> Tree:
 def _lines(table: Tree) -> Iterator[str]:
     if table["calls"]:
         yield from columns([_TITLES, *map(_cells, table["calls"])])
+        for row in table["calls"]:
+            yield from _explain(row)
     else:
         yield "this member has made and served no calls"
+
+
+def _explain(row: Tree) -> Iterator[str]:
+    """Yield what the columns do not show of a failure. A member of version 0.8 lacks the fields."""
+    subject = f"{_name(row)} ({row['side']})"
+    if row.get("is_unanswered"):
+        yield f"{subject} gets no answers; the last call ended as {row['last_unanswered']}"
+    if members := row.get("failing_members"):
+        yield f"{subject} fails every call at {', '.join(members)}"
+
+
+def _name(row: Tree) -> str:
+    name: str = row["name"] or "(other names)"
+    return name
 
 
 def _cells(row: Tree) -> list[str]:
@@ -53,7 +71,7 @@ def _cells(row: Tree) -> list[str]:
     if row["last_error"] is not None:
         last_error = f"{row['last_error']}, {row['last_error_seconds_ago']:.0f} s ago"
     return [
-        row["name"] or "(other names)",
+        _name(row),
         row["side"],
         _state(row),
         f"{row['rate']:.2f}",
@@ -62,8 +80,16 @@ def _cells(row: Tree) -> list[str]:
         _duration(row["latency_median"]),
         _duration(row["latency_p99"]),
         str(row["open_streams"]),
+        _open_calls(row),
         last_error,
     ]
+
+
+def _open_calls(row: Tree) -> str:
+    count = row.get("open_calls")
+    if count is None:  # a member of version 0.8 does not count them
+        return "-"
+    return f"{count}, oldest {_duration(row['oldest_open_seconds'])}" if count else "0"
 
 
 def _state(row: Tree) -> str:

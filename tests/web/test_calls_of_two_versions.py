@@ -1,0 +1,68 @@
+"""Workers of 0.8 and of today's code on one HTTP address read each other's figures."""
+
+import json
+import os
+import subprocess
+import sys
+import time
+import urllib.request
+from contextlib import ExitStack, contextmanager
+
+import pytest
+
+from tests.project.mixed import PATIENCE, ROOT, lasting_port, unpack
+
+pytestmark = [pytest.mark.long, pytest.mark.sockets]
+
+VERSION_0_8 = "eeae6e2"
+
+PROGRAM = """
+import sys
+import trio_gossip
+
+name, http = sys.argv[1:]
+with trio_gossip.start_member(name, "127.0.0.1:0", http=http) as member:
+    member.answers_json("echo")(lambda value: value)
+    member.ask_json(name, "echo", 1)
+    print(trio_gossip.__file__, flush=True)
+    sys.stdin.read()
+"""
+
+
+@contextmanager
+def worker(name, code, http):
+    path = os.pathsep.join([str(code), str(code / "transports")])
+    with subprocess.Popen(
+        [sys.executable, "-P", "-c", PROGRAM, name, http],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+        env=os.environ | {"PYTHONPATH": path, "TRIO_GOSSIP_HTTP_TOKEN": ""},
+    ) as process:
+        assert process.stdout.readline().startswith(str(code))
+        yield
+
+
+def table_of_two_workers(http):
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    deadline = time.monotonic() + PATIENCE
+    while True:
+        with opener.open(f"http://{http}/calls", timeout=PATIENCE) as response:
+            table = json.load(response)
+        if len(table["workers"]) == 2:
+            return table
+        assert time.monotonic() < deadline, table
+
+
+@pytest.mark.parametrize("names", [("old", "new"), ("new", "old")], ids="-then-".join)
+def test_either_version_serves_the_figures_of_both(names, tmp_path):
+    codes = {"old": unpack(VERSION_0_8, tmp_path), "new": ROOT}
+    http = f"127.0.0.1:{lasting_port()}"
+    with ExitStack() as stack:
+        for name in names:
+            stack.enter_context(worker(name, codes[name], http))
+        table = table_of_two_workers(http)
+    assert (table["workers"], table["missing"]) == (list(names), [])
+    assert [row["is_failing"] for row in table["calls"]] == [False, False]
+    for row in table["calls"]:
+        assert sum(period["calls"] for period in row["history"]) == 2
