@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import sys
 import threading
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import trio
@@ -60,10 +61,6 @@ class LinkToRun:
 def _raise_cancelled() -> NoReturn:
     """Raise ``trio.Cancelled``, which has no public constructor."""
     create: Any = getattr(trio.Cancelled, "_create", None)
-    for arguments in ({"source": "explicit"}, {}):  # trio 0.30 takes no source
-        try:
-            cancelled = create(**arguments)
-        except TypeError:
-            continue
-        raise cancelled
+    with suppress(TypeError):  # a later trio may lack the constructor, or take other arguments
+        raise create(source="explicit")
     raise RuntimeError("the call has been cancelled")  # this stops the handler just as well
