@@ -1,16 +1,22 @@
-"""The dashboard's first panel names what is wrong, and nothing else. Prometheus evaluates it."""
+"""The dashboard agrees with the live page on problems and encryption. Prometheus evaluates it."""
 
 from __future__ import annotations
 
-import json
-import subprocess
-
 import pytest
-import yaml
 
-from tests.peers.test_alerts import needs_prometheus
-from tests.project.files import ROOT
-from trio_gossip.metrics import PREFIX
+from tests.peers.promtool import check_rules, expect, needs_prometheus, panel, panel_query
+from trio_gossip import Config, open_cluster
+from trio_gossip.metrics import PREFIX, ClusterCollector
+from trio_gossip.web._reports import status_record
+from trio_gossip_transports import (
+    EncryptedTransport,
+    Key,
+    Keyring,
+    MemoryNetwork,
+    open_socket_transport,
+)
+
+pytestmark = [pytest.mark.peers, needs_prometheus]
 
 
 def calls(name, **per_minute):
@@ -21,7 +27,7 @@ def calls(name, **per_minute):
     }
 
 
-# Each case: ten minutes of some series, and the lines that the panel then shows.
+# Each case: ten minutes of some series, and the problems that the panel then shows.
 CASES = [
     ({'trouble{kind="slow",member="a"}': "0x10", 'ready{member="a"}': "1x10"}, []),
     ({'trouble{kind="slow",member="a"}': "1x10"}, ["slow"]),
@@ -51,23 +57,104 @@ CASES = [
         {"expiring_used_ratio": "0.81x10", "shared_used_ratio": "0.81x10"},
         ["expiring maps nearly full", "shared state nearly full"],
     ),
+    (calls("greet", answered=94, invalid=6), ["failing call greet"]),
+    ({'job_waiting{key="mail"}': "1x10"}, ["no runner of the job mail"]),
+    ({'job_waiting{key="mail",member="a"}': "1x10", 'job_running{key="mail"}': "1x10"}, []),
+    ({'gone_timestamp_seconds{name="b",state="failed"}': "5x10"}, ["failed member b"]),
+    ({'gone_timestamp_seconds{name="b",state="left"}': "5x10"}, []),
+    ({'members{state="suspect"}': "1x10"}, ["suspect members"]),
+    ({'members{state="suspect"}': "0x10"}, []),
 ]
 
 
-@pytest.mark.peers
-@needs_prometheus
+def inputs(series, prefix=PREFIX):
+    return [{"series": prefix + name, "values": values} for name, values in series.items()]
+
+
+def check_first_panel(folder, series, problems):
+    """Check the panel's lines, and that only problems have the values that it shows in red."""
+    query = panel_query("What is wrong")
+    red = panel("What is wrong")["fieldConfig"]["defaults"]["thresholds"]["steps"][-1]["value"]
+    lines = [f'kind="{problem}"' for problem in problems]
+    tests = [
+        expect(f"count by (kind) ({query})", 10, lines or ['kind="No problems"']),
+        expect(f"count by (kind) (({query}) >= {red})", 10, lines),
+    ]
+    check_rules(folder, series, promql_expr_test=tests)
+
+
 @pytest.mark.parametrize(("series", "shown"), CASES)
 def test_the_first_panel_names_what_is_wrong(tmp_path, series, shown):
-    panel = json.loads((ROOT / "docs" / "grafana.json").read_text())["panels"][0]
-    (target,) = panel["targets"]
-    query = target["expr"].replace("$instance", ".*").replace("$__rate_interval", "5m")
-    samples = [{"labels": f'{{kind="{line}"}}', "value": 1} for line in shown]
-    test = {"expr": f"count by (kind) ({query})", "eval_time": "10m", "exp_samples": samples}
-    inputs = [{"series": PREFIX + name, "values": values} for name, values in series.items()]
-    case = {"interval": "1m", "input_series": inputs, "promql_expr_test": [test]}
-    file = tmp_path / "cases.yaml"
-    file.write_text(yaml.safe_dump({"tests": [case]}))
-    done = subprocess.run(
-        ["promtool", "test", "rules", file], capture_output=True, text=True, check=False
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
+    check_first_panel(tmp_path, inputs({'ready{member="healthy"}': "1x10"} | series), shown)
+
+
+def test_the_first_panel_says_that_no_member_is_scraped(tmp_path):
+    check_first_panel(tmp_path, inputs({"ready": "1 1 stale"}), ["no member is scraped"])
+
+
+def test_the_first_panel_names_an_instance_that_cannot_be_scraped(tmp_path):
+    series = {
+        'up{job="gossip",instance="a:7980"}': "1x10",
+        'up{job="gossip",instance="b:7980"}': "0x10",
+        f'{PREFIX}ready{{instance="a:7980"}}': "1x10",
+    }
+    check_first_panel(tmp_path, inputs(series, prefix=""), ["cannot scrape b:7980"])
+
+
+def check_encryption(folder, series, text):
+    (mapping,) = panel("Encryption")["fieldConfig"]["defaults"]["mappings"]
+    (value,) = (value for value, shown in mapping["options"].items() if shown["text"] == text)
+    test = expect(f"({panel_query('Encryption')}) == bool {value}", 0, ['member="a"'])
+    check_rules(folder, inputs(series), promql_expr_test=[test])
+
+
+async def check_encryption_of(transport, folder, text):
+    """Check that the panel and the live page both have this text for a member on a transport."""
+    async with open_cluster(Config.local(name="a"), transport) as cluster:
+        assert status_record(cluster)["traffic"] == text
+        families = {family.name: family for family in ClusterCollector(cluster).collect()}
+    series = {'keys{member="a"}': str(families[f"{PREFIX}keys"].samples[0].value)}
+    for sample in families[f"{PREFIX}encryption"].samples:
+        series[f'encryption{{member="a",state="{sample.labels["state"]}"}}'] = f"{sample.value:d}"
+    check_encryption(folder, series, text)
+
+
+@pytest.mark.sockets
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [
+        ({}, "encrypted"),
+        ({"accept_plain": True}, "partly encrypted"),
+        ({"accept_plain": True, "send_plain": True}, "partly encrypted"),
+    ],
+)
+async def test_a_member_with_keys_is_encrypted_only_without_plain_traffic(tmp_path, options, text):
+    async with await open_socket_transport("127.0.0.1", 0) as plain:
+        transport = EncryptedTransport(plain, Keyring([Key.generate()]), **options)
+        await check_encryption_of(transport, tmp_path, text)
+
+
+@pytest.mark.sockets
+async def test_a_member_without_keys_is_not_encrypted(tmp_path):
+    async with await open_socket_transport("127.0.0.1", 0) as transport:
+        await check_encryption_of(transport, tmp_path, "not encrypted")
+
+
+async def test_a_network_in_memory_is_a_private_transport(tmp_path):
+    async with MemoryNetwork().transport("a") as transport:
+        await check_encryption_of(transport, tmp_path, "private transport")
+
+
+@pytest.mark.parametrize(
+    ("series", "text"),
+    [
+        ({}, "no keys or TLS"),
+        ({'keys{member="a"}': "2"}, "has keys or TLS"),
+        (
+            {'certificate_expiry_timestamp_seconds{member="a",certificate="ca"}': "9"},
+            "has keys or TLS",
+        ),
+    ],
+)
+def test_a_member_before_version_0_9_is_never_called_encrypted(tmp_path, series, text):
+    check_encryption(tmp_path, {'keys{member="a"}': "0"} | series, text)

@@ -1,0 +1,47 @@
+"""Prometheus's own evaluation of the alerts and of the dashboard's queries, on given series."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import subprocess
+
+import pytest
+import yaml
+
+from tests.project.files import ROOT
+
+RULES = ROOT / "docs" / "deploy" / "alerts.yaml"
+
+needs_prometheus = pytest.mark.skipif(
+    shutil.which("promtool") is None, reason="needs the package prometheus"
+)
+
+
+def check_rules(folder, series, **tests):
+    """Run promtool's tests with the alerts, on series that have a value for each minute."""
+    case = {"interval": "1m", "input_series": series, **tests}
+    file = folder / "cases.yaml"
+    file.write_text(yaml.safe_dump({"rule_files": [str(RULES)], "tests": [case]}))
+    command = ["promtool", "test", "rules", file]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def panel(title):
+    """Return the dashboard's panel with this title."""
+    panels = json.loads((ROOT / "docs" / "grafana.json").read_text())["panels"]
+    (found,) = (each for each in panels if each["title"] == title)
+    return found
+
+
+def panel_query(title):
+    """Return a panel's only query, with Grafana's variables filled in."""
+    (target,) = panel(title)["targets"]
+    return target["expr"].replace("$instance", ".*").replace("$__rate_interval", "5m")
+
+
+def expect(query, minute, label_sets):
+    """Return a test that a query yields exactly these sets of labels, each with the value 1."""
+    samples = [{"labels": f"{{{labels}}}", "value": 1} for labels in label_sets]
+    return {"expr": query, "eval_time": f"{minute}m", "exp_samples": samples}
