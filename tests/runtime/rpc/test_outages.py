@@ -236,9 +236,10 @@ async def test_slow_reports_that_queue(gossip_network):
         async with trio.open_nursery() as nursery:
             for _ in range(4):
                 nursery.start_soon(partial(web.ask_any, WORKER, "report", wait=True))
-            for _ in range(18):
-                await trio.sleep(10)
+            for seconds in range(7, 180, 7):
+                await trio.sleep(7)
                 assert_green(web, a)
+                assert totals(web).open_calls == 4 - seconds // 45
 
 
 async def test_endless_streams_are_responses_while_open_and_when_cancelled(gossip_network):
