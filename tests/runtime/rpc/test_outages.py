@@ -168,6 +168,35 @@ async def test_streams_that_never_yield(gossip_network):
         assert [row["is_failing"] for row in rows(web, a).values()] == [True, True]
 
 
+async def test_an_old_stream_does_not_hide_that_new_ones_hang(gossip_network, nursery):
+    async def follow(question):
+        if question.payload:
+            yield b"first"
+        await trio.sleep_forever()
+
+    async def read(payload):
+        async with web.stream("a", "follow", payload) as items:
+            async for _ in items:
+                pass
+
+    async with gossip_network.clusters("web", "a") as (web, a):
+        a.answers("follow")(follow)
+        nursery.start_soon(give_up_after, 45, partial(read, b"old"))
+        for _ in range(20):
+            await give_up_after(2, partial(read, b""))
+        assert rows(web)["made"]["is_unanswered"]
+
+
+async def test_a_caller_names_the_one_member_at_which_it_always_gives_up(gossip_network):
+    async with gossip_network.clusters("web", "a", "b") as (web, a, b):
+        a.answers("work")(echo)
+        b.answers("work")(hang)
+        await hire(gossip_network, a, b)
+        for _ in range(140):
+            await give_up_after(0.5, partial(web.ask_any, WORKER, "work"))
+        assert rows(web)["made"]["failing_members"] == ["b"]
+
+
 async def test_the_one_member_that_fails_is_named_although_it_is_avoided(gossip_network):
     async with gossip_network.clusters("web", "a", "b", "c") as (web, a, b, c):
         for worker, handler in ((a, echo), (b, fail), (c, echo)):
@@ -264,6 +293,37 @@ async def test_endless_streams_are_responses_while_open_and_when_cancelled(gossi
         assert (totals(web).responded, totals(a).responded) == (3, 3)
         assert (totals(web).unanswered, totals(a).unanswered) == (3, 0)
         assert_green(web, a)
+
+
+async def test_a_deploy_that_cuts_endless_streams(gossip_network):
+    async def follow(_):
+        yield b"first"
+        await trio.sleep_forever()
+
+    async def read():
+        async with web.stream("a", "follow") as items:
+            async for _ in items:
+                pass
+
+    async with gossip_network.clusters("web", "a") as (web, a), trio.open_nursery() as nursery:
+        a.answers("follow")(follow)
+        for _ in range(5):
+            nursery.start_soon(give_up_after, 60, read)
+        await trio.sleep(1)
+        await a.leave()
+        assert totals(web).outcomes["lost"] == 5
+        assert_green(web)
+
+
+async def test_refusals_beside_the_first_slow_reports_until_those_seem_to_hang(gossip_network):
+    async with gossip_network.clusters("web", "a") as (web, a), trio.open_nursery() as nursery:
+        a.answers("work", limit=2)(answer_after(40))
+        for _ in range(5):
+            nursery.start_soon(give_up_after, 60, partial(web.ask, "a", "work"))
+        await trio.sleep(25)
+        assert_green(web, a)
+        await trio.sleep(10)
+        assert rows(web)["made"]["is_failing"]
 
 
 async def test_a_few_refusals_under_load(gossip_network):

@@ -50,8 +50,9 @@ class Details(NamedTuple):
         answer_age: The seconds since the latest answer, or None if there has been none.
         unanswered_ages: The seconds since each of the last ``UNANSWERED_MIN`` unanswered calls.
         last_unanswered: The outcome of the latest of them, or an empty string.
-        failing_members: The members at which this caller's attempts keep ending in an error.
+        failing_members: The members at which this caller's attempts keep failing or being given up.
         withdrawn: The number of withdrawn calls in each period of the history.
+        cut_streams: The number of streams that were lost in the last minute after they had yielded.
     """
 
     answer_age: float | None
@@ -61,6 +62,7 @@ class Details(NamedTuple):
     open_calls: int
     oldest_open_seconds: float
     withdrawn: list[int]
+    cut_streams: int = 0
 
 
 class CallFigures(NamedTuple):
@@ -133,13 +135,16 @@ def _row(parts_by_member: list[tuple[str, CallFigures]]) -> dict[str, Any]:
     history = [Counts(*add_columns(period)) for period in periods]
     minute = Counts(*add_columns(history[-MINUTE_BUCKETS:]))
     error_share = minute.errors / minute.calls if minute.calls else 0.0
+    # Every deploy cuts the endless streams. The page reports a crash by itself.
+    faults = minute.errors - sum(each.cut_streams for each in details)
+    has_many_errors = faults > FAILING_SHARE * minute.calls
     durations = add_columns(part.durations for part in parts)
     longest = max(part.longest for part in parts)
     failed_last = min(parts, key=_error_age)
     return {
         "name": parts[0].name,
         "side": parts[0].side,
-        "is_failing": error_share > FAILING_SHARE or is_unanswered or bool(failing_members),
+        "is_failing": has_many_errors or is_unanswered or bool(failing_members),
         "is_unanswered": is_unanswered,
         "last_unanswered": unanswered_last.last_unanswered or None,
         "failing_members": failing_members,
@@ -184,6 +189,12 @@ def _is_unanswered(details: list[Details]) -> bool:
     answer_ages = [each.answer_age for each in details if each.answer_age is not None]
     silence = min(answer_ages, default=math.inf)
     if silence < SILENCE_SECONDS:
+        return False
+    # Slow calls that fill all slots are not yet an outage, even if none has had time to end.
+    has_slow_calls = any(each.open_calls for each in details) and all(
+        each.oldest_open_seconds < SILENCE_SECONDS for each in details
+    )
+    if has_slow_calls and all(each.last_unanswered in ("", "refused") for each in details):
         return False
     ages = [age for each in details for age in each.unanswered_ages if age < silence]
     return len(ages) >= UNANSWERED_MIN and min(ages) < MINUTE_SECONDS
@@ -279,4 +290,5 @@ def _decode_details(*fields: Any) -> Details:
         open_calls=int(sent.open_calls),
         oldest_open_seconds=float(sent.oldest_open_seconds),
         withdrawn=[int(count) for count in sent.withdrawn],
+        cut_streams=int(sent.cut_streams),
     )

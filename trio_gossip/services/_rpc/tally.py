@@ -21,6 +21,7 @@ from trio_gossip.services._rpc.figures import (
     BUCKETS_KEPT,
     MINUTE_BUCKETS,
     MINUTE_SECONDS,
+    SILENCE_SECONDS,
     UNANSWERED_MIN,
     CallFigures,
     Counts,
@@ -46,8 +47,13 @@ latest error is oldest is dropped.
 """
 
 RACE_SECONDS: Final = 1.0
-"""Seconds within which a withdrawn call is taken for the loser of a race, and not as unanswered:
-after an answer of its name, or after the start of its handler.
+"""Seconds after the start of its handler within which a withdrawn call is taken for the loser of a
+race, and not as unanswered. The handler's member cannot see the winner.
+"""
+
+LOSER_SECONDS: Final = 0.1
+"""Seconds after an answer of its name within which a withdrawn call is taken for the loser of a
+race. With a longer time, the answers of healthy members would excuse one that hangs.
 """
 
 BUILT_IN_PREFIX: Final = "trio-gossip "
@@ -90,10 +96,17 @@ class OpenCall(NamedTuple):
 
 
 class _Streak(NamedTuple):
-    """The consecutive errors at one member, and the time of the latest."""
+    """The consecutive attempts that one member has not answered.
+
+    Attributes:
+        errors: Their number.
+        latest: The time of the latest.
+        shown_from: The time from which enough of them make the member failing.
+    """
 
     errors: int
     latest: float
+    shown_from: float
 
 
 class _Bucket:
@@ -103,9 +116,10 @@ class _Bucket:
         number: The start of the period, divided by ``BUCKET_SECONDS``.
         durations: The number of calls for each of ``BOUNDS``, and last of those above them.
         seconds: The sum of the durations.
+        cut: The number of lost calls that were streams, and had yielded an item.
     """
 
-    __slots__ = ("durations", "longest", "number", "outcomes", "seconds")
+    __slots__ = ("cut", "durations", "longest", "number", "outcomes", "seconds")
 
     def __init__(self, number: int = 0) -> None:
         self.number = number
@@ -113,6 +127,7 @@ class _Bucket:
         self.durations = [0] * (len(BOUNDS) + 1)
         self.seconds = 0.0
         self.longest = 0.0
+        self.cut = 0
 
     def counts(self) -> Counts:
         """Return the numbers of calls, errors and refusals."""
@@ -165,38 +180,48 @@ class _Ring:
         self.newest_ends = (self.newest.number + 1) * BUCKET_SECONDS
         self._buckets.append(self.newest)
 
+    def has_just_responded(self, now: float) -> bool:
+        """Return whether a call that is withdrawn now has probably lost a race."""
+        return now - self.responded_at < LOSER_SECONDS
+
     def record_unanswered(self, outcome: str, now: float) -> None:
         """Count an unanswered call, unless an answer has just made it unnecessary."""
-        if outcome == "withdrawn" and now - self.responded_at < RACE_SECONDS:
+        if outcome == "withdrawn" and self.has_just_responded(now):
             return
         self.unanswered += 1
         self.unanswered_at.append(now)
         self.last_unanswered = outcome
 
-    def extend_streak(self, member: str, now: float) -> None:
-        """Count an error of an attempt at a member."""
-        previous = self.streaks.get(member)
-        errors = 1 if previous is None else previous.errors + 1
-        self.streaks.put(member, _Streak(errors, now), FAILING_MEMBERS_MAX)
+    def extend_streak(self, member: str, now: float, *, shown_from: float) -> None:
+        """Count an attempt at a member that has failed, or that its caller has given up."""
+        previous = self.streaks.get(member) or _Streak(0, now, shown_from)
+        streak = _Streak(previous.errors + 1, now, min(previous.shown_from, shown_from))
+        self.streaks.put(member, streak, FAILING_MEMBERS_MAX)
 
     def details(self, open_calls: list[OpenCall], now: float) -> Details:
         """Return the recent responses and unanswered calls, given the calls that are open."""
-        answer_age = now - self.responded_at if self.responded else None
-        if any(call.has_items for call in open_calls):
-            answer_age = 0.0
+        # An open stream counts from its start, or one old stream would hide any later outage.
+        answer_ages = [call.seconds for call in open_calls if call.has_items]
+        if answer_ages and self.last_unanswered == "refused":
+            answer_ages.append(0.0)  # such streams fill the slots, which is load and no outage
+        if self.responded:
+            answer_ages.append(now - self.responded_at)
+        history = self.history(now)
         failing_members = [
             member
             for member, streak in self.streaks.items()
-            if streak.errors >= UNANSWERED_MIN and now - streak.latest < MINUTE_SECONDS
+            if streak.errors >= UNANSWERED_MIN
+            and streak.shown_from <= now < streak.latest + MINUTE_SECONDS
         ]
         return Details(
-            answer_age=answer_age,
+            answer_age=min(answer_ages, default=None),
             unanswered_ages=[now - at for at in self.unanswered_at],
             last_unanswered=self.last_unanswered,
             failing_members=failing_members,
             open_calls=len(open_calls),
             oldest_open_seconds=_oldest(open_calls),
-            withdrawn=[bucket.outcomes.get("withdrawn", 0) for bucket in self.history(now)],
+            withdrawn=[bucket.outcomes.get("withdrawn", 0) for bucket in history],
+            cut_streams=sum(bucket.cut for bucket in history[-MINUTE_BUCKETS:]),
         )
 
     def total(self) -> _Bucket:
@@ -268,12 +293,17 @@ class CallTally:
             ring.responded_at = now
             if ring.streaks:
                 ring.streaks.pop(member, None)
+            if outcome == "lost":
+                ring.newest.cut += 1
         elif outcome in ERRORS:
             ring.record_unanswered(outcome, now)
             if member:
-                ring.extend_streak(member, now)
+                ring.extend_streak(member, now, shown_from=now)
         elif outcome == "withdrawn" and self._side == "served" and seconds >= RACE_SECONDS:
             ring.record_unanswered(outcome, now)
+        elif outcome == "withdrawn" and member and not ring.has_just_responded(now):
+            # A few impatient callers prove less than errors, so the member gets time to answer.
+            ring.extend_streak(member, now, shown_from=now + SILENCE_SECONDS)
 
         bucket = ring.newest
         bucket.outcomes[outcome] += 1
