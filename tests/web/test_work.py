@@ -135,7 +135,7 @@ async def open_page(driver, cluster):
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_the_page_names_a_silent_host_and_shows_a_lapse_once(gossip_network, browser):  # noqa: F811
+async def test_the_page_names_a_silent_host_and_shows_a_lapse_once(gossip_network, browser):  # noqa: F811 - the imported fixture
     async with gossip_network.clusters("a", "b", "c", quorum="a b c") as (a, _, _):
         await gossip_network.crash("c")
         await gossip_network.run_for(10)

@@ -83,6 +83,7 @@ def _is_any_worker_busy(workers: Container[threading.Thread]) -> bool:
 
 def _top_frames() -> dict[int, FrameType]:
     """Return the frame that each thread is running, by the thread's identifier."""
+    # Only CPython promises this function. Without it, no frames are known.
     return getattr(sys, "_current_frames", dict[int, Any])()
 
 

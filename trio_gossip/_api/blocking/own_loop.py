@@ -8,6 +8,7 @@ waits for one of them. In that case it raises, and in every other it works and l
   the responses of other members. So these are checked while a read waits.
 """
 
+# This module is a part of ClusterThread, and reads its driver.
 # pyright: reportPrivateUsage=false
 
 from __future__ import annotations
