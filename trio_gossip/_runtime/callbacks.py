@@ -45,5 +45,9 @@ async def call_async(
     result = function(*args, **kwargs)
     if not hasattr(result, "__await__"):
         name = getattr(function, "__qualname__", repr(function))
-        raise TypeError(f"{name} must be an async function: it returned {type(result).__name__}")
+        raise TypeError(
+            f"{name} must be an async function: it returned {type(result).__name__}, which cannot"
+            " be awaited. Define the handler with 'async def'; only start_member runs plain"
+            " handlers, in threads"
+        )
     return await result

@@ -71,6 +71,7 @@ def counters(member):
         ("fails", "UnprintableError"),
         ("text", "must be bytes, not str"),
         ("plain", "an async function"),
+        ("plain", "returned bytes, which cannot be awaited. Define the handler with 'async def'"),
     ],
 )
 async def test_a_misbehaving_handler_fails_only_its_own_call(members, name, error):
