@@ -167,3 +167,50 @@ def test_an_unreachable_seed_is_not_called_missing(network):
                 assert (await disagreement(network)).endswith("b does not see a")
 
     network.run(test)
+
+
+@pytest.mark.parametrize("seed", ["127.0.0.1:7946", "127.0.0.2", "[::1]:7946", "localhost"])
+def test_a_loopback_seed_is_named_until_the_members_have_met(network, seed):
+    async def test():
+        async with programs(network, "a", "b", join=[seed]) as (a, b):
+            text = await disagreement(network)
+            assert f"b's seed {seed!r} is a loopback address" in text
+            assert "pass join=['a'] to open_member, or start them with the same host=" in text
+            await b.join(["a"])
+            await network.wait_agreed()
+            network.isolate("b")
+            await a.wait_member("b", state="failed")
+            assert (await disagreement(network)).startswith("no agreement")
+            assert "loopback" not in await disagreement(network)
+
+    network.run(test)
+
+
+@pytest.mark.parametrize(("joiner", "target"), ["ab", "ba"])
+def test_the_member_with_the_loopback_seed_is_told_where_to_join(network, joiner, target):
+    async def test():
+        seeds = {joiner: ["127.0.0.1"], target: []}
+        async with programs(network, "a", join=seeds["a"]), programs(network, "b", join=seeds["b"]):
+            text = await disagreement(network)
+            assert f"{joiner}'s seed '127.0.0.1'" in text
+            assert f"join=[{target!r}]" in text
+
+    network.run(test)
+
+
+def test_a_loopback_seed_is_not_blamed_beside_another_seed(network):
+    async def test():
+        async with programs(network, "a"):
+            network.firewall(target="a")
+            async with programs(network, "b", join=["127.0.0.1", "a"]):
+                assert (await disagreement(network)).endswith("b does not see a")
+
+    network.run(test)
+
+
+def test_seeds_may_come_from_an_iterator(network):
+    async def test():
+        async with programs(network, "a"), programs(network, "b", join=iter(["a"])):
+            assert await disagreement(network) == ""
+
+    network.run(test)

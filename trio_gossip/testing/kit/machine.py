@@ -19,7 +19,7 @@ from trio_gossip._bootstrap.ports import listen
 from trio_gossip._model.addresses import PORT_DEFAULT, Address, is_ip, parse_address
 from trio_gossip._model.config.settings import Config
 from trio_gossip._model.errors import ClusterStoppedError
-from trio_gossip._model.seeds import member_ports
+from trio_gossip._model.seeds import member_ports, seed_texts
 from trio_gossip._runtime.stand_in import TEST_MACHINE
 from trio_gossip._runtime.wall_clock import HOST_CLOCK
 from trio_gossip.testing.kit.hosts import check_name
@@ -149,7 +149,9 @@ class SimulatedMachine:
         found = {key: value for key, value in arguments.items() if key not in _REAL_IO}
         found |= {"name": name, "store": store, **process.next_identity(**self._given)}
         process.keys = network._take_keys(name, arguments)
-        process.lacks_seeds = not arguments.get("join")
+        process.seeds = seed_texts(arguments.get("join", ()))
+        process.lacks_seeds = not process.seeds
+        found["join"] = process.seeds  # the argument may be an iterator, which is now used up
         found |= own_keys(name, process.keys)
         if self._host is not None:
             if arguments.get("transport") is not None:

@@ -19,7 +19,9 @@ from trio_gossip._api.cluster import Cluster
 from trio_gossip._model.addresses import PORT_DEFAULT, Address, is_ip
 from trio_gossip._model.config.settings import Config
 from trio_gossip._model.members import MemberState
+from trio_gossip._model.seeds import parse_seed
 from trio_gossip._runtime.exceptions import raise_unwrapped
+from trio_gossip._runtime.exposure import is_loopback
 from trio_gossip.testing.kit.calendar import Calendar
 from trio_gossip.testing.kit.faults import Fault, Place
 from trio_gossip.testing.kit.hosts import HostNetwork, check_name
@@ -186,8 +188,8 @@ class MemberNetwork(HostNetwork):
 
         Raises:
             trio.TooSlowError: The members still disagree after ``within`` virtual seconds. The
-                message lists the members that do not see each other, and says if they have no seed
-                or were refused.
+                message lists the members that do not see each other, and says if they were refused,
+                or have no seed that leads to another host.
         """
         clusters = [self.cluster_of(member) for member in members or self.running]
         missing: list[tuple[Cluster, Cluster]] = []
@@ -299,6 +301,15 @@ class MemberNetwork(HostNetwork):
                 return (
                     f". {one.name} and {other.name} are on different hosts and have no seed: pass"
                     f" join=[{one.host!r}] to open_member, or start them with the same host="
+                )
+            seeds = [*one.seeds, *other.seeds]
+            if are_strangers and seeds and all(map(_is_loopback_seed, seeds)):
+                joiner, target = (other, one) if other.seeds else (one, other)
+                return (
+                    f". {one.name} and {other.name} are on different hosts, and {joiner.name}'s"
+                    f" seed {joiner.seeds[0]!r} is a loopback address, which reaches only its own"
+                    f" host: pass join=[{target.host!r}] to open_member, or start them with the"
+                    " same host="
                 )
         return ""
 
@@ -491,6 +502,11 @@ def _describe_mismatch(observer: Cluster, subject: Cluster) -> str:
         f"{one} sees {other.name} at {seen.address} with incarnation {seen.incarnation},"
         f" but it is at {other.address} with incarnation {other.incarnation}"
     )
+
+
+def _is_loopback_seed(seed: str) -> bool:
+    address = parse_seed(seed).address
+    return address.host == "localhost" or is_loopback(address)
 
 
 def _as_list(places: Place | Iterable[Place]) -> list[Place]:
