@@ -158,6 +158,14 @@ def test_a_key_given_as_a_path_is_omitted_from_the_error(key, given):
         assert unpadded not in str(caught.value)
 
 
+@pytest.mark.parametrize("load", [read_key, load_keyring])
+def test_a_missing_key_file_mentions_keygen(tmp_path, load):
+    path = str(tmp_path / "none")
+    with refused("trio-gossip keygen --out FILE") as caught:
+        load(path)
+    assert f"{path}: no such file or directory" in str(caught.value)
+
+
 # -- keyrings ---------------------------------------------------------------------------
 
 

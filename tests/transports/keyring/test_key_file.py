@@ -1,6 +1,7 @@
 """Tests of key files: permissions, valid content and atomic writes."""
 
 import contextlib
+import errno
 import logging
 import os
 import re
@@ -133,6 +134,18 @@ def test_a_fifo_a_directory_or_a_missing_file_is_rejected_without_blocking(path)
         read_keys(path.parent)
     with pytest.raises(FileNotFoundError):
         read_keys(path.with_name("none"))
+
+
+def test_a_missing_file_mentions_keygen_and_keeps_its_errno_and_name(path):
+    with pytest.raises(FileNotFoundError, match="trio-gossip keygen --out FILE") as caught:
+        Keyring.load(path)
+    assert (caught.value.errno, caught.value.filename) == (errno.ENOENT, str(path))
+
+
+def test_a_key_in_place_of_a_path_is_not_answered_with_keygen():
+    with pytest.raises(FileNotFoundError, match="a key was given") as caught:
+        Keyring.load(ONE)
+    assert "keygen" not in str(caught.value)
 
 
 # -- writing ----------------------------------------------------------------------------
