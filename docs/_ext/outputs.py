@@ -26,8 +26,9 @@ HAPPY = ("FIRST", "-k", "every_key")
 PARTITION = ("FIRST", "-k", "in_a_partition")
 SEEDS = ("MAJORITY", "-k", "short_outage", "--gossip-seeds=20", "--tb=no")
 REPLAY = ("MAJORITY", "-k", "short_outage", "--gossip-seed=3")
+STORY = ("CAREFUL", "test_forgotten_flush.py", "--runxfail")
 
-TESTS = {"happy": HAPPY, "partition": PARTITION, "seeds": SEEDS, "replay": REPLAY}
+TESTS = {"happy": HAPPY, "partition": PARTITION, "seeds": SEEDS, "replay": REPLAY, "story": STORY}
 """The pytest runs to show: the version of the work distributor under test, then the arguments."""
 
 
@@ -37,11 +38,12 @@ def program(name: str) -> str:
 
 
 def tests(version: str, *arguments: str) -> str:
-    """Run the work distributor's tests in a separate folder, as a reader would."""
+    """Run the work distributor's tests, or a file among the arguments, in a separate folder."""
     with tempfile.TemporaryDirectory() as folder:
         home = Path(folder) / "example"
         home.mkdir()
-        for name in ("pytest.ini", "work_distributor.py"):
+        files = [argument for argument in arguments if argument.endswith(".py")]
+        for name in ("pytest.ini", "work_distributor.py", *files):
             shutil.copy(EXAMPLES / name, home)
         text = (EXAMPLES / "test_work_distributor.py").read_text()
         assert text.count("return CAREFUL") == 1

@@ -31,7 +31,7 @@ class Ledger:
 
     async def work(self, name, key):
         """Stand in for real work, such as reading a camera or sending mail."""
-        self.network.trace.add(self.network.now, "note", name, "", f"begins {key}")
+        self.network.note(f"{name} begins {key}")
         if self.workers[key]:
             self.clashes.append(f"{name} begins {key} while {self.workers[key][0]} works on it")
             self.clashed.set()

@@ -10,6 +10,7 @@ if TYPE_CHECKING:
     from trio_gossip._model.config.settings import Config
     from trio_gossip._model.events import MemberEvent
     from trio_gossip._runtime.callbacks import ThreadGuard
+    from trio_gossip._runtime.observer import Observer
     from trio_gossip._runtime.wildcards import WildcardWarnings
     from trio_gossip._util.nursery import ProtectedNursery
     from trio_gossip.engine import Engine
@@ -24,6 +25,7 @@ class Host(Protocol):
     Attributes:
         engine: Built from the features' services, so a feature's constructor cannot use it.
         nursery: Runs the features' tasks, from the first turn until the member stops.
+        observer: Set by the test kit, which tells what the program does.
         stopped: Set once the engine may take no further turn.
     """
 
@@ -31,6 +33,7 @@ class Host(Protocol):
     engine: Engine
     transport: Transport
     nursery: ProtectedNursery
+    observer: Observer | None
     own_thread: ThreadGuard
     wildcards: WildcardWarnings
     stopped: bool

@@ -12,14 +12,14 @@ import threading
 import traceback
 from collections import deque
 from contextlib import contextmanager
-from contextvars import Context, copy_context
+from contextvars import Context, ContextVar, copy_context
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip._util.real_clock import monotonic
 from trio_gossip._util.threads import start_in_empty_context
 
 if TYPE_CHECKING:
-    from collections.abc import Generator
+    from collections.abc import Callable, Generator
 
 WAIT_SECONDS: Final = 0.25
 """Maximum seconds for which a member's thread waits for log handlers within ``WINDOW_SECONDS``.
@@ -37,6 +37,13 @@ RECORDS_MAX: Final = 10_000
 dropped, and a warning gives their number.
 """
 
+LOG_LISTENER: Final[ContextVar[Callable[[logging.LogRecord], None] | None]] = ContextVar(
+    "log listener", default=None
+)
+"""Set by the test kit, and called with each record that the library logs in this context. A log
+handler would not do: its presence stops Python from printing warnings that nobody else handles.
+"""
+
 _local: Final = threading.local()
 
 
@@ -48,8 +55,21 @@ def get_logger(name: str) -> logging.Logger:
 
 
 def _is_handled_here(record: logging.LogRecord) -> bool:
+    if (listener := LOG_LISTENER.get()) is not None:
+        listener(record)
     relay: _Relay | None = getattr(_local, "relay", None)
     return relay is None or not relay.put(record)
+
+
+@contextmanager
+def logging_to(listener: Callable[[logging.LogRecord], None] | None) -> Generator[None]:
+    """Set ``LOG_LISTENER`` within a block, and for the tasks that the block starts."""
+    before = LOG_LISTENER.get()
+    LOG_LISTENER.set(listener)
+    try:
+        yield
+    finally:
+        LOG_LISTENER.set(before)  # not `reset`, since a fixture may end in another context
 
 
 @contextmanager

@@ -3,12 +3,17 @@
 A record is a tuple ``(time, kind, node, other, data)``: the virtual time in seconds, the kind of
 record, the member that acted or observed, the other member or address (or ""), and either a
 packet's bytes or text. Packets are stored in their wire format and decoded only for display.
+
+Beside the records, a trace has a *story*: sentences about what the programs have done. They are
+shown among the records, but are not hashed, so what a test observes does not change its digest.
 """
 
 from __future__ import annotations
 
 from collections import deque
 from hashlib import blake2b
+from heapq import merge
+from operator import itemgetter
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from trio_gossip._model.events import (
@@ -18,6 +23,7 @@ from trio_gossip._model.events import (
     MessageReceived,
     NameConflict,
 )
+from trio_gossip._util.text import visible
 from trio_gossip.codec import DecodeError
 from trio_gossip.codec._registry import reader_of
 from trio_gossip.testing.wording import message_text
@@ -54,15 +60,21 @@ class Trace:
     - ``remark``: a log message from a simulated engine.
     - ``note``: anything else.
 
+    The test network also tells :ref:`the program's story <test-story>`. That appears in
+    :meth:`lines`, but not in :meth:`digest`, :meth:`diff` or iteration.
+
     Args:
-        keep: The maximum number of records to keep for reading. With 0, only the digest is kept.
+        keep: The maximum number of records to keep for reading, and of lines of the story. With 0,
+            only the digest is kept.
     """
 
-    __slots__ = ("_batch", "_hash", "_kept", "count")
+    __slots__ = ("_batch", "_hash", "_kept", "_story", "count")
 
     def __init__(self, *, keep: int = RECORDS_MAX) -> None:
         self._hash = blake2b(digest_size=_DIGEST_BYTES)
         self._kept: deque[Record] = deque(maxlen=keep)
+        self._story: deque[tuple[int, float, str, str, str]] = deque(maxlen=keep)
+        """Each line of the story, after the number of records that were added before it."""
         self._batch: list[Record] = []
         self.count = 0
         """Number of records hashed so far, whether or not they were kept."""
@@ -73,6 +85,11 @@ class Trace:
         batch.append((time, kind, node, other, data))
         if len(batch) >= _BATCH:
             self._flush()
+
+    def add_to_story(self, time: float, kind: str, node: str, text: str) -> None:
+        """Append a line to the story. Any thread may call this."""
+        position = self.count + len(self._batch)
+        self._story.append((position, time, kind, node, text))
 
     def _flush(self) -> None:
         """Hash and store the pending records. Batching is much cheaper than hashing each record."""
@@ -111,8 +128,19 @@ class Trace:
         return self._hash.hexdigest()
 
     def lines(self) -> Iterator[str]:
-        """Return an iterator over the kept records as text, one line per record."""
-        return (line_of(record) for record in self)
+        """Return an iterator over the kept records and the story as text, one line for each."""
+        return map(line_of, self.with_story())
+
+    def with_story(self) -> Iterator[Record]:
+        """Return an iterator over the kept records, with the story's lines in their places."""
+        numbered = enumerate(self, start=self.dropped)
+        story: Iterator[tuple[int, Record]] = (
+            (position, (time, kind, node, "", visible(text)))
+            for position, time, kind, node, text in self._story.copy()
+        )
+        # Of equal positions, `merge` takes the story's first: it was told before that record.
+        merged = merge(story, numbered, key=itemgetter(0))
+        return (record for _, record in merged)
 
     def diff(self, other: Trace, *, context: int = 3) -> str:
         """Describe where ``other`` first differs from this trace, or return "" if they are equal.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -11,6 +12,7 @@ from trio_gossip._model.errors import ClusterStoppedError, LocalProtocolError, P
 from trio_gossip._runtime.expiring.hand_over import DrainExpiring
 from trio_gossip._runtime.expiring.mesh import Mesh
 from trio_gossip._runtime.expiring.skipping import skipped_peers
+from trio_gossip._runtime.observer import observe_flush
 from trio_gossip._runtime.readiness import Hold
 from trio_gossip._runtime.state.watch import StateChange
 from trio_gossip._util.logs import get_logger
@@ -145,7 +147,10 @@ class ExpiringMaps:
         check_write(key, value or b"", VALUE_BYTES_MAX)
         if value is not None and len(value) > SMALL_VALUE_BYTES_MAX:
             self._check_peers_accept(value)
-        return self._replica.write(name + "\0" + key, value, ttl, map_ttl, self.mesh.wall_ms())
+        had_value = self._replica.write(name + "\0" + key, value, ttl, map_ttl, self.mesh.wall_ms())
+        if (observer := self._host.observer) is not None:
+            observer.key_written(name, key, is_deletion=value is None)
+        return had_value
 
     def _check_peers_accept(self, large_value: bytes) -> None:
         """Raise LocalProtocolError if a peer may drop a large value, and keep the older one."""
@@ -179,7 +184,8 @@ class ExpiringMaps:
 
     def _publish(self, changed: Changed) -> None:
         """Tell the watchers of the changes of values. A renewal with the same value is none."""
-        if not self._watchers:
+        observer = self._host.observer
+        if not self._watchers and observer is None:
             return
         for slot, (before, after) in changed.items():
             value = value_of(after, 0)
@@ -189,6 +195,8 @@ class ExpiringMaps:
             row = after or before  # an expiry or a deletion names the writer of the last value
             assert row is not None
             self._watchers.deliver(name, ("", key), StateChange(writer_of(row), key, value))
+            if observer is not None:
+                observer.key_changed(name, key, writer_of(row), is_gone=value is None)
 
     def skipped(self) -> list[str]:
         """Return the live peers that a flush skips, because they do not respond."""
@@ -196,6 +204,10 @@ class ExpiringMaps:
 
     async def flush(self, seconds: float | None) -> tuple[str, ...]:
         """Wait until the peers have the writes made so far, as :meth:`.ExpiringMap.flush` does."""
+        flush = partial(self._flush, seconds)
+        return await observe_flush(self._host.observer, "expiring keys", flush)
+
+    async def _flush(self, seconds: float | None) -> tuple[str, ...]:
         host = self._host
         senders = self.mesh.senders.values()  # a live view: a peer that fails drops out of it
         await host.check_running()

@@ -31,7 +31,7 @@ from trio_gossip.services._rpc.figures import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
 NAMES_MAX: Final = 100
 """Maximum number of names whose calls a member counts separately, for the calls that it makes and
@@ -249,9 +249,14 @@ def _ring_for(name: str, rings: dict[str | None, _Ring]) -> _Ring:
 
 
 class CallTally:
-    """The calls that a member has made, or those that it has served."""
+    """The calls that a member has made, or those that it has served.
+
+    Attributes:
+        listener: Called with the name, outcome, error and member of each attempt that is counted.
+    """
 
     def __init__(self, side: Side) -> None:
+        self.listener: Callable[[str, str, str, str], None] | None = None
         self._side: Side = side
         self._rings: dict[str | None, _Ring] = {}
 
@@ -284,6 +289,8 @@ class CallTally:
             if name.startswith(BUILT_IN_PREFIX):
                 return
             ring = _ring_for(name, self._rings)
+        if self.listener is not None:
+            self.listener(name, outcome, error, member)
         if now >= ring.newest_ends:
             ring.advance(now)
 

@@ -21,7 +21,6 @@ from trio_gossip._model.config.settings import Config
 from trio_gossip._model.errors import ClusterStoppedError
 from trio_gossip._model.seeds import member_ports, seed_texts
 from trio_gossip._runtime.stand_in import TEST_MACHINE
-from trio_gossip._runtime.wall_clock import HOST_CLOCK
 from trio_gossip.testing.kit.hosts import check_name
 from trio_gossip.testing.kit.keys import own_keys
 from trio_gossip.testing.kit.sockets import HostWire
@@ -143,7 +142,7 @@ class SimulatedMachine:
         store = network._file(self._host or self._name or "", arguments.get("store"))
         process = network._new_process(self._nursery, name, self._host, store)
         self._process = process
-        HOST_CLOCK.set(process.read_clock)
+        process.enter_context()
         self._has_tls = arguments.get("tls_cert") is not None
         self._given = {argument: given(argument) for argument in ("seed", "incarnation")}
         found = {key: value for key, value in arguments.items() if key not in _REAL_IO}

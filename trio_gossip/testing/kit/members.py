@@ -22,17 +22,22 @@ from trio_gossip._model.members import MemberState
 from trio_gossip._model.seeds import parse_seed
 from trio_gossip._runtime.exceptions import raise_unwrapped
 from trio_gossip._runtime.exposure import is_loopback
+from trio_gossip._util.logs import logging_to
 from trio_gossip.testing.kit.calendar import Calendar
 from trio_gossip.testing.kit.faults import Fault, Place
 from trio_gossip.testing.kit.hosts import HostNetwork, check_name
 from trio_gossip.testing.kit.keys import NO_KEYS, hides_packets, own_keys
 from trio_gossip.testing.kit.processes import MemberProcess
 from trio_gossip.testing.kit.report import wait_locations
-from trio_gossip.testing.kit.wire import Wire
+from trio_gossip.testing.kit.story import Story
+from trio_gossip.testing.kit.tasks import CURRENT_PROCESS
+from trio_gossip.testing.kit.trio_tasks import pause_handlers_and_jobs
+from trio_gossip.testing.kit.wire import Gate, Wire
 from trio_gossip.testing.scheduling import make_scheduling_repeatable
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Callable, Mapping
+    from logging import LogRecord
     from os import PathLike
 
     from trio_gossip._model.members import Member
@@ -65,6 +70,7 @@ class MemberNetwork(HostNetwork):
         super().__init__(seed, **options)
         self.patience = patience
         self._processes: dict[str, MemberProcess] = {}
+        self._story = Story(self.trace)
         self._calendar = Calendar(
             lambda: filter(None, (p.cluster for p in self._processes.values()))
         )
@@ -75,6 +81,21 @@ class MemberNetwork(HostNetwork):
         self._hides_packets = False
         self._is_managed = False
         self._is_fresh = False
+
+    # -- the story ----------------------------------------------------------------------
+
+    def note(self, text: str) -> None:
+        """Add a line of the test's own to :ref:`the story <test-story>`. The digest stays the same.
+
+        The line names the process whose task has called this, if it is a task of a program.
+        """
+        if not isinstance(text, str):  # pyright: ignore[reportUnnecessaryIsInstance] - untyped tests
+            raise TypeError(f"a note must be text, not {type(text).__name__}")
+        self._story.tell("note", _calling_process(), text)
+
+    def _logged(self, record: LogRecord) -> None:
+        """Add to the story what the library logs in a task of the test or of a program."""
+        self._story.logged(_calling_process(), record)
 
     # -- time ---------------------------------------------------------------------------
 
@@ -334,6 +355,7 @@ class MemberNetwork(HostNetwork):
     async def _block(self) -> AsyncGenerator[trio.Nursery, None]:
         """Open a nursery that kills its members on exit and enforces the ``patience`` limit."""
         self._check_clock()
+        self._story.clock = trio.lowlevel.current_clock().current_time
         if self._is_fresh:
             # Reseed, because pytest-trio has run its fixtures in an order that the seed does not
             # control.
@@ -343,7 +365,8 @@ class MemberNetwork(HostNetwork):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._enforce_patience, nursery)
                 try:
-                    yield nursery
+                    with logging_to(self._logged):
+                        yield nursery
                 finally:
                     self._stop(nursery)
                 nursery.cancel_scope.cancel()
@@ -427,11 +450,15 @@ class MemberNetwork(HostNetwork):
             place,
             seed=self.seed,
             nursery=nursery,
-            trace=self.trace,
+            story=self._story,
+            on_start=self._make_pausable,
             read_clock=lambda: self._calendar.offset + now() + self._clocks.get(place, 0.0),
             starts=0 if known is None else known.starts,
             store=store,
         )
+
+    def _make_pausable(self, driver: Any, gate: Gate) -> None:
+        pause_handlers_and_jobs(driver, gate)
 
     def _register(self, process: MemberProcess) -> None:
         self._processes[process.name] = process
@@ -463,6 +490,11 @@ class MemberNetwork(HostNetwork):
         if made.wire != "native" and made.advertise is None and not is_ip(name):
             self._give_ip(process)
         return await process.start(wire)
+
+
+def _calling_process() -> str:
+    tasks = CURRENT_PROCESS.get()
+    return "" if tasks is None else str(tasks.name)
 
 
 def _missing(clusters: list[Cluster]) -> list[tuple[Cluster, Cluster]]:

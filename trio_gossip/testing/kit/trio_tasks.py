@@ -23,6 +23,8 @@ from trio_gossip.testing.kit.wire import Gate
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable
 
+    from trio_gossip.services._jobs.job import JobSpec
+
 _GATE: Final[ContextVar[Gate | None]] = ContextVar("gate", default=None)
 
 
@@ -63,6 +65,34 @@ def pause_with(gate: Gate) -> None:
     trio.lowlevel.add_instrument(_PAUSER)
     _GATE.set(gate)
     _PAUSER.task_spawned(trio.lowlevel.current_task())
+
+
+async def _stop_while_shut(gate: Gate) -> None:
+    """Call :func:`pause_with` unless it applies already, and wait if the process is paused now."""
+    if _GATE.get() is not gate:
+        pause_with(gate)
+    if gate.is_shut:
+        await trio.lowlevel.checkpoint()
+
+
+def pause_handlers_and_jobs(driver: Any, gate: Gate) -> None:
+    """Make a member's handlers and added jobs stop with it, unless all its tasks do so anyway."""
+    if _GATE.get() is not None:  # the member was opened by a program
+        return
+    call_handler = driver.rpc_server.call
+    serve_job = driver.jobs.serve
+
+    async def call(*args: Any) -> Any:
+        await _stop_while_shut(gate)
+        return await call_handler(*args)
+
+    async def serve(spec: JobSpec, function: object) -> Any:
+        if spec.is_added:  # any other job is offered in a task of the test, which has to go on
+            await _stop_while_shut(gate)
+        return await serve_job(spec, function)
+
+    driver.rpc_server.call = call
+    driver.jobs.serve = serve
 
 
 class TrioTasks(Tasks):
@@ -174,10 +204,15 @@ async def holding_clock() -> AsyncGenerator[None]:
         frozen_until = time.monotonic() + THREAD_WAIT
         with scope:
             while True:
+                # The thread has ended, but the task can take note only when its process resumes.
+                if gate is not None and waiting_task in gate.stopped_tasks:
+                    await gate.wait()
                 is_frozen = time.monotonic() < frozen_until
                 time.sleep(POLL_INTERVAL / 10 if is_frozen else POLL_INTERVAL)  # noqa: ASYNC251 - real time
                 await trio.sleep(0 if is_frozen else POLL_INTERVAL)
 
+    waiting_task = trio.lowlevel.current_task()
+    gate = _GATE.get()
     scope = trio.CancelScope()
     trio.lowlevel.spawn_system_task(run)
     try:

@@ -1,0 +1,281 @@
+"""The story of a test: what the programs do with their members, as sentences in the trace.
+
+The sentences name handlers, jobs, topics and keys, and the types of errors. They never contain a
+payload, a value or an error's message.
+"""
+
+# pyright: reportPrivateUsage=false
+
+from __future__ import annotations
+
+import logging
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from trio_gossip._model.errors import DeclaredError
+from trio_gossip._util.lru import LRUDict
+from trio_gossip.services._jobs.record import RunOutcome
+from trio_gossip.services._rpc.tally import BUILT_IN_PREFIX
+from trio_gossip.services._state.records import Scope
+from trio_gossip.testing.kit.assertions import FAILED_ASSERTIONS
+from trio_gossip.testing.kit.tasks import is_cancellation
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from trio_gossip._model.topics import Gap
+    from trio_gossip._runtime.driver import Driver
+    from trio_gossip.testing.trace import Trace
+
+NAME_CHARACTERS: Final = 48
+"""Maximum characters that the story shows of a key or a name. A longer one loses its middle."""
+
+WRITES_CHECKED: Final = 1000
+"""Number of a process's most recently written keys that are compared with its peers at a crash."""
+
+KEYS_NAMED: Final = 3
+"""Maximum number of keys that the line about a crash names. It counts the others."""
+
+_CALL_ENDS: Final = {
+    "answered": "gets the answer of {call}",
+    "raised": "gets {error} from {call}",
+    "invalid": "gets {error} from {call}: the request does not fit",
+    "refused": "has its call of {call} refused",
+    "lost": "loses its call of {call}: {error}",
+    "timed_out": "times out waiting for {call}",
+    "withdrawn": "cancels its call of {call}",
+}
+
+_HANDLER_ENDS: Final = {
+    "answered": "answers {name}",
+    "raised": "raises {error} in {name}",
+    "invalid": "rejects a request for {name} that does not fit",
+    "refused": "refuses a call of {name}",
+    "busy": "refuses a call of {name}: it is busy",
+    "full": "refuses a call of {name}: it has no room for the request",
+    "withdrawn": "cancels {name}: its caller has given up or is gone",
+}
+
+_RUN_ENDS: Final = {
+    RunOutcome.SUCCEEDED: "finishes {key}",
+    RunOutcome.INTERRUPTED: "stops {key} before its end",
+    RunOutcome.TIMED_OUT: "stops {key} at its timeout",
+    RunOutcome.RAISED: "raises {error} in {key}",
+}
+
+
+class Story:
+    """What the narrators of one network share.
+
+    Attributes:
+        narrators: The narrator of each running process, by its member's name.
+        last_runners: The member that last started each job, by the job's key.
+        clock: Returns the virtual time to a thread, which cannot ask trio for it.
+    """
+
+    def __init__(self, trace: Trace) -> None:
+        self.trace = trace
+        self.narrators: dict[str, Narrator] = {}
+        self.last_runners: dict[str, str] = {}
+        self.clock: Callable[[], float] = lambda: 0.0
+
+    def tell(self, kind: str, member: str, sentence: str) -> None:
+        """Add a line at the present time. Any thread may call this."""
+        now = trio.current_time() if trio.lowlevel.in_trio_run() else self.clock()
+        self.trace.add_to_story(now, kind, member, sentence)
+
+    def logged(self, member: str, record: logging.LogRecord) -> None:
+        """Add a warning or an error, without its traceback."""
+        if record.levelno >= logging.WARNING:
+            self.tell("warning", member, f"logs: {record.getMessage()}")
+
+
+class Narrator:
+    """The observer of one process, from its start until :meth:`stop` is called."""
+
+    def __init__(self, story: Story, driver: Driver) -> None:
+        self._story = story
+        self._driver = driver
+        self._name = driver.config.name
+        self._has_stopped = False
+        self._running_jobs: set[str] = set()
+        self._written: LRUDict[tuple[Scope | str, str], None] = LRUDict()
+        self._own_deletions: LRUDict[tuple[Scope | str, str], None] = LRUDict()
+        """The keys that the program has deleted, until the member's copy shows that."""
+        self._unready_cause = driver.readiness.cause
+        story.narrators[self._name] = self
+        driver.observer = self
+        driver.rpc_client.tally.listener = self._call_ended
+        driver.rpc_server.tally.listener = self._handler_ended
+        driver.readiness.listeners.append(self._readiness_changed)
+
+    def stop(self) -> None:
+        """Tell nothing more. A killed process would not have run the cleanup that follows."""
+        if not self._has_stopped:
+            self._has_stopped = True
+            del self._story.narrators[self._name]
+
+    def _tell(self, kind: str, sentence: str) -> None:
+        if not self._has_stopped:
+            self._story.tell(kind, self._name, sentence)
+
+    def _peers(self) -> list[Narrator]:
+        return [narrator for narrator in self._story.narrators.values() if narrator is not self]
+
+    # -- calls --------------------------------------------------------------------------
+
+    def call_sent(self, name: str, member: str, *, waits_for_slot: bool) -> None:
+        """Tell of an attempt to call a handler."""
+        if not name.startswith(BUILT_IN_PREFIX):
+            verb = "waits for a slot of" if waits_for_slot else "calls"
+            self._tell("call", f"{verb} {_quoted(name)} on {member}")
+
+    def _call_ended(self, name: str, outcome: str, error: str, member: str) -> None:
+        # A call that has found no member, or has failed before it was sent, names none.
+        call = f"{_quoted(name)} on {member}" if member else _quoted(name)
+        self._tell("call", _CALL_ENDS[outcome].format(call=call, error=error))
+
+    def handler_started(self, name: str, caller: str) -> None:
+        """Tell that a call has arrived."""
+        if not name.startswith(BUILT_IN_PREFIX):
+            self._tell("handler", f"begins {_quoted(name)} for {caller}")
+
+    def handler_raised(self, name: str, error: Exception) -> None:
+        """Name a declared error, which counts as an answer, or keep a failed assertion."""
+        if isinstance(error, DeclaredError):
+            self._tell("handler", f"raises the declared error {error.name} in {_quoted(name)}")
+        self._keep_assertions(f"the handler {name!r}", error)
+
+    def _handler_ended(self, name: str, outcome: str, error: str, _member: str) -> None:
+        self._tell("handler", _HANDLER_ENDS[outcome].format(name=_quoted(name), error=error))
+
+    # -- keys ---------------------------------------------------------------------------
+
+    def key_written(self, place: Scope | str, key: str, *, is_deletion: bool) -> None:
+        """Tell of a write, and remember its key for :meth:`tell_unshared_writes`."""
+        verb = "deletes" if is_deletion else "sets"
+        self._tell("write", f"{verb} {_describe_key(place, key)}")
+        self._written.put((place, key), None, WRITES_CHECKED)
+        if is_deletion:
+            self._own_deletions.put((place, key), None, WRITES_CHECKED)
+
+    def write_refused(self, place: Scope | str, key: str) -> None:
+        """Tell that a write has raised an error."""
+        self._tell("write", f"has its write of {_describe_key(place, key)} refused")
+        self._own_deletions.pop((place, key), None)
+
+    def key_changed(self, place: Scope | str, key: str, writer: str, *, is_gone: bool) -> None:
+        """Tell that another member's write has arrived, or that a key has gone."""
+        is_own_deletion = (place, key) in self._own_deletions
+        self._own_deletions.pop((place, key), None)
+        if is_gone and not is_own_deletion:
+            # A replica does not know whether a key has expired, or who has deleted it.
+            self._tell("copy", f"drops {_describe_key(place, key)}")
+        elif not is_gone and writer != self._name:
+            self._tell("copy", f"receives {_describe_key(place, key)} from {writer}")
+
+    def tell_unshared_writes(self) -> None:
+        """Name the writes that no other running member has, because this process is to die."""
+        peers = self._peers()
+        unshared = [
+            _describe_key(place, key)
+            for place, key in list(self._written)  # a copy, because a thread may still write
+            # A member's own state ends with it in any case.
+            if place is not Scope.STATE and peers and not self._is_shared(place, key, peers)
+        ]
+        if unshared:
+            others = len(unshared) - KEYS_NAMED
+            keys = ", ".join(unshared[-KEYS_NAMED:]) + (f" and {others} more" if others > 0 else "")
+            self._tell("write", f"dies before any peer has its write of {keys}")
+
+    def _is_shared(self, place: Scope | str, key: str, peers: list[Narrator]) -> bool:
+        value = self._value(place, key)
+        return any(peer._value(place, key) == value for peer in peers)
+
+    def _value(self, place: Scope | str, key: str) -> bytes | None:
+        if not isinstance(place, Scope):
+            return self._driver.expiring.get(place, key)
+        record = self._driver.state.replica(place).get(("", key))
+        return None if record is None else record.value
+
+    def flush_began(self, what: str) -> None:
+        """Tell that the program waits for confirmations."""
+        self._tell("flush", f"begins to flush its {what}")
+
+    def flush_ended(self, what: str, result: tuple[str, ...] | BaseException) -> None:
+        """Tell how a flush has ended."""
+        if isinstance(result, tuple):
+            missing = f", unconfirmed by {', '.join(result)}" if result else ""
+            self._tell("flush", f"has flushed its {what}{missing}")
+        elif is_cancellation(result):
+            self._tell("flush", f"cancels the flush of its {what}")
+        else:
+            self._tell("flush", f"gets {type(result).__name__} from the flush of its {what}")
+
+    # -- topics -------------------------------------------------------------------------
+
+    def published(self, topic: str) -> None:
+        """Tell of a published message."""
+        self._tell("publish", f"publishes on {_quoted(topic)}")
+
+    def gap_reported(self, topics: Iterable[str], gap: Gap) -> None:
+        """Tell of a gap. Its detail is left out, because it may quote a validator."""
+        names = ", ".join(map(_quoted, topics))
+        where = f" on {names}" if names else ""
+        self._tell("gap", f"may have missed messages of {gap.sender}{where} ({gap.reason})")
+
+    # -- jobs ---------------------------------------------------------------------------
+
+    def run_started(self, key: str, token: int) -> None:
+        """Tell of a run, and of what no member knows: whether the job still runs elsewhere."""
+        sentence = f"starts {_quoted(key)} with token {token}"
+        rivals = [peer._name for peer in self._peers() if key in peer._running_jobs]
+        last_runner = self._story.last_runners.get(key, self._name)
+        if rivals:
+            sentence += f", while it still runs on {', '.join(rivals)}"
+        elif last_runner != self._name:
+            sentence += f": it has moved from {last_runner}"
+        self._tell("job", sentence)
+        self._running_jobs.add(key)
+        self._story.last_runners[key] = self._name
+
+    def run_ended(self, key: str, outcome: RunOutcome, error: BaseException | None) -> None:
+        """Tell how a run has ended, and keep a failed assertion for pytest's summary."""
+        self._running_jobs.discard(key)
+        self._tell("job", _RUN_ENDS[outcome].format(key=_quoted(key), error=type(error).__name__))
+        if error is not None:
+            self._keep_assertions(f"the job {key!r}", error)
+
+    # -- the member ---------------------------------------------------------------------
+
+    def _readiness_changed(self) -> None:
+        cause = self._driver.readiness.cause
+        if cause != self._unready_cause:
+            self._unready_cause = cause
+            self._tell("ready", "is ready" if cause is None else f"is not ready: {cause}")
+
+    def logged(self, record: logging.LogRecord) -> None:
+        """Tell of a warning."""
+        if not self._has_stopped:
+            self._story.logged(self._name, record)
+
+    def _keep_assertions(self, where: str, error: BaseException) -> None:
+        if not self._has_stopped:
+            FAILED_ASSERTIONS.add(f"{where} of {self._name}", error)
+
+
+def _describe_key(place: Scope | str, key: str) -> str:
+    if place is Scope.SHARED:
+        return f"the shared key {_quoted(key)}"
+    if isinstance(place, Scope):
+        return f"the state key {_quoted(key)}"
+    return f"{_quoted(key)} in the map {_quoted(place)}"
+
+
+def _quoted(name: str) -> str:
+    """Quote a name. A long one keeps both its ends, because either may tell it from others."""
+    if len(name) > NAME_CHARACTERS:
+        half = NAME_CHARACTERS // 2
+        name = f"{name[:half]}...{name[-half:]}"
+    return repr(name)
