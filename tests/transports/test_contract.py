@@ -103,16 +103,19 @@ class InMemory(OnSockets):
 
 
 class TestSockets(OnSockets):
-    pass
+    async def open_stranger(self):
+        return await open_socket_transport(self.host, 0)
 
 
 @needs_ipv6
 class TestIPv6(OnSockets):
     host = "::1"
+    open_stranger = TestSockets.open_stranger
 
 
 class TestMemory(InMemory):
-    pass
+    async def open_stranger(self):
+        return self.network.transport("stranger")
 
 
 class TestMemoryWithoutLatency(TestMemory):

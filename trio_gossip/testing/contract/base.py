@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Generic, TypeVar, cast
+from unittest import SkipTest
 
 import trio
 import trio.testing
@@ -170,16 +171,22 @@ async def _run_check(
 ) -> None:
     """Run a check on a new pair. The steps around it have rules of their own to blame."""
     at_stake = _OPENING
+    skip = None
     try:
         with trio.fail_after(rules.seconds_max_of_a_test):
             async with rules.open_pair() as (left, right):
                 at_stake = _FIRST_PACKET
                 await rules.introduce(left, right)
                 at_stake = statement
-                await check(rules, left, right)
+                try:
+                    await check(rules, left, right)
+                except SkipTest as error:  # a nursery in open_pair would hide it in a group
+                    skip = error
                 at_stake = _CLOSING
     except Exception as error:
         raise AssertionError(f"Broken rule: {at_stake}\nFound: {_describe(error)}") from error
+    if skip is not None:
+        raise skip  # pytest reports unittest's exception as a skip
 
 
 def _describe(error: BaseException) -> str:

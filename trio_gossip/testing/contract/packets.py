@@ -236,6 +236,25 @@ class ReceivingRules(Rules):
         rest = await self.receive(right, len(sent) - len(received))
         assert Counter(received + [packet.data for packet in rest]) == Counter(sent)
 
+    @rule("A new refusal wakes receive_packets, if the transport reports refusals.")
+    async def test_a_refusal_wakes_the_receiver(self, left: Transport, right: Transport) -> None:
+        nobody = await self.address_of_nobody((left, right))
+        left.send_packet(b"anybody?", nobody)
+        await trio.sleep(0.05)
+        left.receive_packets_nowait()  # a socket may report its errors only to a read
+        if not left.refusals_nowait():
+            return
+
+        # Another address, because a transport may hold packets to the first for a handshake.
+        nobody = await self.address_of_nobody((left, right))
+        with trio.move_on_after(self.seconds_max) as waiting:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(left.receive_packets)
+                await trio.testing.wait_all_tasks_blocked()
+                left.send_packet(b"anybody?", nobody)
+        if waiting.cancelled_caught:  # which is right if the transport limits its reports
+            assert not left.refusals_nowait(), "receive_packets kept waiting after a refusal"
+
     @rule("A second task in receive_packets gets BusyResourceError.")
     async def test_a_second_receiver_is_turned_away(
         self, left: Transport, right: Transport

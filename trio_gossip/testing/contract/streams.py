@@ -94,6 +94,20 @@ class DiallingRules(Rules):
                 await close((await right.accept_stream())[0])
         await close(*await self.connect(left, right))
 
+    @rule("A cancelled dial leaves no connection open.")
+    async def test_a_dial_cancelled_once_it_is_connected_leaves_nothing_open(
+        self, left: Transport, right: Transport
+    ) -> None:
+        with trio.fail_after(self.seconds_max), trio.CancelScope() as scope:
+            await close(await left.dial(right.local_address, None, scope.cancel))
+        theirs = None
+        with trio.move_on_after(0.2):  # a dial cancelled during its handshake may never arrive
+            theirs, _ = await right.accept_stream()
+        if theirs is not None:
+            with contextlib.suppress(trio.BrokenResourceError):
+                assert await self.read(theirs, 1) == b""
+            await close(theirs)
+
     @rule("A cancelled accept_stream loses no stream.")
     async def test_a_cancelled_accept_loses_no_stream(
         self, left: Transport, right: Transport

@@ -2,11 +2,18 @@
 
 from trio_gossip.testing.contract.closing import ClosingRules
 from trio_gossip.testing.contract.packets import AddressRules, ReceivingRules, SendingRules
+from trio_gossip.testing.contract.strangers import StrangerRules
 from trio_gossip.testing.contract.streams import DiallingRules, StreamRules
 
 
 class TransportContract(
-    AddressRules, SendingRules, ReceivingRules, DiallingRules, StreamRules, ClosingRules
+    AddressRules,
+    SendingRules,
+    ReceivingRules,
+    DiallingRules,
+    StreamRules,
+    StrangerRules,
+    ClosingRules,
 ):
     """A base class for pytest, with one test for each rule of :class:`~trio_gossip.Transport`.
 
@@ -21,4 +28,7 @@ class TransportContract(
 
     The transports must neither lose nor duplicate packets under light load. One test sends packets
     to malformed addresses, and to addresses that are reserved for documentation.
+
+    Three tests play a stranger, which sends junk or stays silent. They are skipped unless the
+    transport is a :class:`~trio_gossip.TransportWrapper`, or you define ``open_stranger``.
     """
