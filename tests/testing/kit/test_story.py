@@ -276,14 +276,18 @@ async def test_a_gap_is_told_whether_or_not_the_subscription_yields_it(gossip_ne
 
 
 @NETWORKS
-def test_a_job_is_told_as_it_starts_moves_and_runs_twice(kind):
+@pytest.mark.parametrize("is_fenced", [False, True])
+def test_a_job_is_told_as_it_starts_moves_and_runs_twice(kind, is_fenced):
     network = kind()
+
+    async def mail():
+        await forever(current_job().token if is_fenced else None)
 
     async def main():
         async with network.clusters("a", "b", "c") as members:
-            members[0].add_singleton("mail", forever, sticky=True)
+            members[0].add_singleton("mail", mail, sticky=True)
             await network.run_for(5)
-            members[1].add_singleton("mail", forever, sticky=True)
+            members[1].add_singleton("mail", mail, sticky=True)
             await network.run_for(5)
             with network.pause("a"):
                 await network.run_for(30)
@@ -292,9 +296,10 @@ def test_a_job_is_told_as_it_starts_moves_and_runs_twice(kind):
             await network.run_for(5)
 
     network.run(main)
+    rival = "a" if is_fenced else "a (which has not read its token)"
     assert story(network, "job") == [
         "a starts 'mail' with token N",
-        "b starts 'mail' with token N, while it still runs on a",
+        f"b starts 'mail' with token N, while it still runs on {rival}",
         "a stops 'mail' before its end",
         "a starts 'mail' with token N: it has moved from b",
     ]

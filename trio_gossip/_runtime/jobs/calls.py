@@ -275,8 +275,7 @@ class JobCalls(ABC):
             self._host.bump("job_period")
         self._start_span(run, spec, period)
         if (observer := self._host.observer) is not None:
-            # Not through `run.public`: a token that the function has read cannot be replaced.
-            observer.run_started(spec.key, duty.job.token if self._has_tokens else 0)
+            observer.run_started(spec.key, run.job)
         return run
 
     def _report_end(self, run: RunState, outcome: RunOutcome, error: Exception | None) -> None:

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 
     from trio_gossip._model.topics import Gap
     from trio_gossip._runtime.driver import Driver
+    from trio_gossip.services._jobs.job import Job
     from trio_gossip.testing.trace import Trace
 
 NAME_CHARACTERS: Final = 48
@@ -99,7 +100,7 @@ class Narrator:
         self._driver = driver
         self._name = driver.config.name
         self._has_stopped = False
-        self._running_jobs: set[str] = set()
+        self._running_jobs: dict[str, Job | None] = {}
         self._written: LRUDict[tuple[Scope | str, str], None] = LRUDict()
         self._own_deletions: LRUDict[tuple[Scope | str, str], None] = LRUDict()
         """The keys that the program has deleted, until the member's copy shows that."""
@@ -227,22 +228,30 @@ class Narrator:
 
     # -- jobs ---------------------------------------------------------------------------
 
-    def run_started(self, key: str, token: int) -> None:
+    def run_started(self, key: str, job: Job | None) -> None:
         """Tell of a run, and of what no member knows: whether the job still runs elsewhere."""
-        sentence = f"starts {_quoted(key)} with token {token}"
-        rivals = [peer._name for peer in self._peers() if key in peer._running_jobs]
+        sentence = f"starts {_quoted(key)}"
+        if job is not None:  # not through `use_token`, which keeps the member from replacing it
+            sentence += f" with token {job.token}"
+        rivals = [peer._as_runner(key) for peer in self._peers() if key in peer._running_jobs]
         last_runner = self._story.last_runners.get(key, self._name)
         if rivals:
             sentence += f", while it still runs on {', '.join(rivals)}"
         elif last_runner != self._name:
             sentence += f": it has moved from {last_runner}"
         self._tell("job", sentence)
-        self._running_jobs.add(key)
+        self._running_jobs[key] = job
         self._story.last_runners[key] = self._name
+
+    def _as_runner(self, key: str) -> str:
+        """Name this member, and say so if no token can fence off its run of a job."""
+        job = self._running_jobs[key]
+        ignores_token = job is not None and not job.read_token
+        return f"{self._name} (which has not read its token)" if ignores_token else self._name
 
     def run_ended(self, key: str, outcome: RunOutcome, error: BaseException | None) -> None:
         """Tell how a run has ended, and keep a failed assertion for pytest's summary."""
-        self._running_jobs.discard(key)
+        self._running_jobs.pop(key, None)
         self._tell("job", _RUN_ENDS[outcome].format(key=_quoted(key), error=type(error).__name__))
         if error is not None:
             self._keep_assertions(f"the job {key!r}", error)
