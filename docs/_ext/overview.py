@@ -67,7 +67,10 @@ def overview() -> str:
         ".. currentmodule:: trio_gossip",
         "",
         "The methods that most programs need come first. Await those that are marked ``async``.",
-        ":doc:`cluster` has the details, and the types of results and events.",
+        "The :doc:`cluster` has the details, and the types of results and events.",
+        "",
+        "A :ref:`declaration <api-names>` gives a call, a topic or a key its types. Pass it to a",
+        "method where you would pass the name.",
     ]
     methods = dict(_members(api.Cluster))
 
@@ -160,7 +163,10 @@ def _arguments(thing: object) -> str:
 def _entry(name: str, thing: object) -> list[str]:
     """Return the lines for one object: its signature, its summary, and the methods of a class."""
     shown, text = _link(name), _sentence(thing)
-    if arguments := _arguments(thing):
+    if thing is api.start_member:  # its long signature is that of the entry before it
+        shown += "\\ ``(...)``"
+        text += " It takes the arguments of ``open_member``."
+    elif arguments := _arguments(thing):
         prefix = async_prefix(thing).strip()
         shown = f"{f'``{prefix}`` ' if prefix else ''}{shown}\\ ``{arguments}``"
     elif inspect.isclass(thing):

@@ -10,6 +10,7 @@ import pytest
 from tests.project.files import ROOT
 
 DOCS = ROOT / "docs"
+PAGES = ("api_member.rst", "api_membership.rst", "api_calls.rst")
 
 
 @pytest.mark.long
@@ -17,7 +18,7 @@ def test_the_built_reference_shows_how_to_call_a_function(tmp_path):
     pytest.importorskip("sphinx")
     others = "\n.. autoclass:: trio_gossip.BlockingCluster()\n   :members: ask_all\n"
     others += "\n.. autoclass:: trio_gossip.Transport\n   :members:\n"
-    page = (DOCS / "cluster.rst").read_text()
+    page = "\n".join((DOCS / name).read_text() for name in PAGES)
     (tmp_path / "index.rst").write_text(page + "\n.. currentmodule:: trio_gossip\n" + others)
     command = [sys.executable, "-m", "sphinx", "-q", "-c", DOCS, tmp_path, tmp_path / "html"]
     subprocess.run(command, check=True, capture_output=True, timeout=600)

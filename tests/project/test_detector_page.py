@@ -31,6 +31,7 @@ TOLERANCES = {profile: figures(f"``{profile}`` # s # s # to # s") for profile in
 TWO_MEMBERS = {profile: figures(f"``{profile}`` # s # to # s") for profile in PROFILES}
 (CRASH_SECONDS,) = figures("all members know in about # s")
 DISTANT_CRASH = figures("# s at a round-trip time of # ms")
+HANG = figures("is declared failed after # to # s")
 (CONTACT_LOST_SECONDS,) = figures("Within # s it gets")
 (PATIENCE,) = figures("seconds, # s by default")
 JOINT_FAILURES = {
@@ -111,6 +112,18 @@ def test_each_profile_tolerates_its_pause_and_outage_and_detects_a_vanished_host
 @pytest.mark.parametrize("profile", PROFILES)
 def test_a_crash_is_detected_immediately_among_three_members(profile):
     assert max(detection_times(profile, 3)) <= CRASH_SECONDS
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_the_detection_time_of_a_process_that_hangs_matches_the_docs(seed):
+    low, high = HANG
+    simulation, (victim, *others) = start("lan", 3, seed)
+    paused = simulation.now
+    simulation.pause(victim)
+    simulation.run(high)
+    verdicts = times(simulation, MemberFailed, *others)
+    assert len(verdicts) == len(others)
+    assert min(verdicts) - paused >= low
 
 
 def test_a_crash_takes_longer_among_distant_members():
