@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from logging import LogRecord
 
     from trio_gossip._model.topics import Gap
-    from trio_gossip.services._jobs.job import Job
+    from trio_gossip.services._jobs.job import Job, JobSpec
     from trio_gossip.services._jobs.record import RunOutcome
     from trio_gossip.services._state.records import Scope
 
@@ -51,10 +51,10 @@ class Observer(Protocol):
     def gap_reported(self, topics: Iterable[str], gap: Gap) -> None:
         """Note a gap in a subscription to ``topics``, whether or not that yields it."""
 
-    def run_started(self, key: str, job: Job | None) -> None:
+    def run_started(self, spec: JobSpec, job: Job | None) -> None:
         """Note the start of a run. ``job`` holds its token, if the wire format has tokens."""
 
-    def run_ended(self, key: str, outcome: RunOutcome, error: BaseException | None) -> None:
+    def run_ended(self, spec: JobSpec, outcome: RunOutcome, error: BaseException | None) -> None:
         """Note the end of a job's run, and what its function has raised."""
 
     def logged(self, record: LogRecord) -> None:

@@ -59,6 +59,44 @@ async def test_a_pause_stops_handlers_and_added_jobs_until_it_ends(gossip_networ
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.parametrize("paused", ["a", "b"])
+async def test_what_a_handler_starts_in_another_member_pauses_with_that_one(
+    gossip_network, ticks, paused
+):
+    async with gossip_network.clusters("a", "b") as (a, _):
+
+        @a.answers("revive")
+        async def revive(_):
+            b = await gossip_network.restart("b")
+            b.add_singleton("job", tick, ticks, "job")
+
+        await a.ask("a", "revive")
+        await trio.sleep(5)
+        ticks.clear()
+        with gossip_network.pause(paused):
+            await trio.sleep(3)
+            assert bool(ticks) == (paused == "a")
+
+
+async def test_a_task_that_a_handler_starts_in_the_tests_nursery_runs_on(
+    gossip_network, ticks, nursery
+):
+    async def started_tick(task_status):
+        task_status.started()
+        await tick(ticks, "task")
+
+    async with gossip_network.clusters("a") as (a,):
+
+        @a.answers("start")
+        async def start(_):
+            await nursery.start(started_tick)
+
+        await a.ask("a", "start")
+        with gossip_network.pause("a"):
+            await trio.sleep(2.5)
+            assert ticks == {"task": 2}
+
+
 async def test_a_job_that_is_added_during_a_pause_starts_after_it(gossip_network, ticks):
     async def job():
         ticks["started"] += 1

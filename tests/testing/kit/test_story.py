@@ -20,6 +20,7 @@ from trio_gossip import (
     LocalProtocolError,
     PeerUnreachableError,
     QuestionRefusedError,
+    Topic,
     current_job,
 )
 from trio_gossip.testing import AsyncioNetwork, GossipNetwork, Trace
@@ -127,7 +128,7 @@ async def test_a_crash_names_the_writes_that_no_peer_has(gossip_network):
         await gossip_network.crash("b")
     keys = "the shared key 'changed', 'seen/7' in the map 'seen'"
     told = story(gossip_network, "write", "fault")
-    assert told[-2:] == ["b crash", f"b dies before any peer has its write of {keys}"]
+    assert told[-2:] == ["b crash", f"b dies before any peer has its change of {keys}"]
 
 
 @pytest.mark.parametrize("names", ["ab", "b"], ids=["flushed", "alone"])
@@ -141,6 +142,62 @@ async def test_a_crash_names_no_write_that_was_flushed_or_had_no_peer(gossip_net
         "b sets 'seen/7' in the map 'seen'",
         "b begins to flush its expiring keys",
         "b has flushed its expiring keys",
+    ]
+
+
+async def test_a_write_that_a_peer_has_had_is_not_named_although_it_was_replaced(gossip_network):
+    async with gossip_network.clusters("a", "b") as (a, b):
+        a.shared.set("flag", b"old")
+        await gossip_network.run_for(1)
+        gossip_network.isolate("a")
+        b.shared.set("flag", b"new")
+        await gossip_network.crash("a")
+    assert "dies" not in reported_story(gossip_network)
+
+
+async def test_a_crash_says_that_a_store_may_have_the_write(gossip_network):
+    async with gossip_network.clusters("a", "b", store="gossip.db") as (a, _):
+        gossip_network.isolate("a")
+        a.shared.set("flag", b"1")
+        await gossip_network.crash("a")
+    assert story(gossip_network, "write")[-1].endswith("'flag'; its store may have saved that")
+
+
+async def test_data_that_does_not_fit_is_told_without_the_validators_words(gossip_network):
+    async with gossip_network.clusters("a", "b") as (a, b):
+        b.answers(Call("count", request=dict[str, int], response=None))(forever)
+        with pytest.raises(AnswerError):
+            await a.ask_json("b", "count", {SECRET.decode(): "x"})
+        with b.subscribe(Topic("counts", dict[str, int]), gaps=True) as messages:
+            await gossip_network.run_for(1)
+            a.publish_json("counts", {SECRET.decode(): "x"})
+            await anext(messages)
+    assert story(gossip_network, "call", "gap", "warning")[-3:] == [
+        "a has its call of 'count' on b rejected: the request does not fit",
+        "b may have missed messages of a (invalid)",
+        "b logs: a message on the topic 'counts' does not fit",
+    ]
+    assert SECRET.decode() not in reported_story(gossip_network)
+
+
+async def test_a_job_that_is_given_up_is_told_without_the_message_of_its_error(gossip_network):
+    async def job():
+        raise ValueError(SECRET)
+
+    async with gossip_network.clusters("a") as (a,):
+        with pytest.raises(trio_gossip.JobFailedError):
+            await a.run_once("migrate", job, attempts=1)
+    assert story(gossip_network, "warning")[-1].endswith("its last run raised ValueError")
+
+
+async def test_jobs_with_one_key_and_different_tags_are_no_rivals(gossip_network):
+    async with gossip_network.clusters("a", "b") as members:
+        for zone, member in zip("12", members, strict=True):
+            member.update_tags({"zone": zone})
+            member.add_singleton("mail", forever, tag={"zone": zone})
+        await gossip_network.run_for(5)
+    assert sorted(story(gossip_network, "job")) == [
+        f"{name} starts 'mail' with token N" for name in "ab"
     ]
 
 

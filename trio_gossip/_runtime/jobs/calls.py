@@ -250,7 +250,7 @@ class JobCalls(ABC):
                 outcome = RunOutcome.SUCCEEDED
             elif run.has_timed_out:
                 outcome = RunOutcome.TIMED_OUT
-            self._report_end(run, outcome, result if failure != NO_FAILURE else None)
+            self._report_end(spec, run, outcome, result if failure != NO_FAILURE else None)
             duty.end(trio.current_time(), outcome, failure)
             # The run has given up waiting for its thread. A stopped member starts no further run.
             if run.thread is not None and not (run.thread.done() or host.stopped):
@@ -275,15 +275,17 @@ class JobCalls(ABC):
             self._host.bump("job_period")
         self._start_span(run, spec, period)
         if (observer := self._host.observer) is not None:
-            observer.run_started(spec.key, run.job)
+            observer.run_started(spec, run.job)
         return run
 
-    def _report_end(self, run: RunState, outcome: RunOutcome, error: Exception | None) -> None:
+    def _report_end(
+        self, spec: JobSpec, run: RunState, outcome: RunOutcome, error: Exception | None
+    ) -> None:
         """Tell the tracer and the observer how a run has ended."""
         if run.span is not None:
             run.span.end(outcome.name.lower(), error)
         if (observer := self._host.observer) is not None:
-            observer.run_ended(run.key, outcome, error)
+            observer.run_ended(spec, outcome, error)
 
     def _is_interrupted(self, run: RunState) -> bool:
         """Return whether an error of a run counts as an interruption, which may have caused it."""

@@ -143,6 +143,7 @@ class SimulatedMachine:
         process = network._new_process(self._nursery, name, self._host, store)
         self._process = process
         process.enter_context()
+        process.needs_pausing = network._is_on_trio and self._name is None
         self._has_tls = arguments.get("tls_cert") is not None
         self._given = {argument: given(argument) for argument in ("seed", "incarnation")}
         found = {key: value for key, value in arguments.items() if key not in _REAL_IO}

@@ -31,8 +31,7 @@ from trio_gossip.testing.kit.processes import MemberProcess
 from trio_gossip.testing.kit.report import wait_locations
 from trio_gossip.testing.kit.story import Story
 from trio_gossip.testing.kit.tasks import CURRENT_PROCESS
-from trio_gossip.testing.kit.trio_tasks import pause_handlers_and_jobs
-from trio_gossip.testing.kit.wire import Gate, Wire
+from trio_gossip.testing.kit.wire import Wire
 from trio_gossip.testing.scheduling import make_scheduling_repeatable
 
 if TYPE_CHECKING:
@@ -65,6 +64,9 @@ class RealTimeWarning(UserWarning):
 
 class MemberNetwork(HostNetwork):
     """The part of ``GossipNetwork`` that knows members, but no programs."""
+
+    _is_on_trio = True
+    """On asyncio, the handlers and jobs of every member are tasks of a simulated process."""
 
     def __init__(self, seed: int = 0, *, patience: float = PATIENCE, **options: Any) -> None:
         super().__init__(seed, **options)
@@ -451,14 +453,10 @@ class MemberNetwork(HostNetwork):
             seed=self.seed,
             nursery=nursery,
             story=self._story,
-            on_start=self._make_pausable,
             read_clock=lambda: self._calendar.offset + now() + self._clocks.get(place, 0.0),
             starts=0 if known is None else known.starts,
             store=store,
         )
-
-    def _make_pausable(self, driver: Any, gate: Gate) -> None:
-        pause_handlers_and_jobs(driver, gate)
 
     def _register(self, process: MemberProcess) -> None:
         self._processes[process.name] = process
@@ -483,6 +481,7 @@ class MemberNetwork(HostNetwork):
         settings = {key: value for key, value in changes.items() if key not in NO_KEYS}
         made = attrs.evolve(made, name=name, **settings)
         process.config = made
+        process.needs_pausing = self._is_on_trio
         process.keys = self._take_keys(name, changes)
         wire = self._wire(name, PORT_DEFAULT)
         self._register(process)

@@ -9,6 +9,7 @@ payload, a value or an error's message.
 from __future__ import annotations
 
 import logging
+import re
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -26,7 +27,7 @@ if TYPE_CHECKING:
 
     from trio_gossip._model.topics import Gap
     from trio_gossip._runtime.driver import Driver
-    from trio_gossip.services._jobs.job import Job
+    from trio_gossip.services._jobs.job import Job, JobSpec
     from trio_gossip.testing.trace import Trace
 
 NAME_CHARACTERS: Final = 48
@@ -38,10 +39,13 @@ WRITES_CHECKED: Final = 1000
 KEYS_NAMED: Final = 3
 """Maximum number of keys that the line about a crash names. It counts the others."""
 
+_QUOTING: Final = re.compile(r" does not fit(?=: )|its last run raised [\w.]+")
+"""The words after which the library's warnings quote a validator or a job's error."""
+
 _CALL_ENDS: Final = {
     "answered": "gets the answer of {call}",
     "raised": "gets {error} from {call}",
-    "invalid": "gets {error} from {call}: the request does not fit",
+    "invalid": "has its call of {call} rejected: the request does not fit",
     "refused": "has its call of {call} refused",
     "lost": "loses its call of {call}: {error}",
     "timed_out": "times out waiting for {call}",
@@ -71,14 +75,14 @@ class Story:
 
     Attributes:
         narrators: The narrator of each running process, by its member's name.
-        last_runners: The member that last started each job, by the job's key.
+        last_runners: The member that last started each job, by the job's key and tag.
         clock: Returns the virtual time to a thread, which cannot ask trio for it.
     """
 
     def __init__(self, trace: Trace) -> None:
         self.trace = trace
         self.narrators: dict[str, Narrator] = {}
-        self.last_runners: dict[str, str] = {}
+        self.last_runners: dict[bytes, str] = {}
         self.clock: Callable[[], float] = lambda: 0.0
 
     def tell(self, kind: str, member: str, sentence: str) -> None:
@@ -89,7 +93,7 @@ class Story:
     def logged(self, member: str, record: logging.LogRecord) -> None:
         """Add a warning or an error, without its traceback."""
         if record.levelno >= logging.WARNING:
-            self.tell("warning", member, f"logs: {record.getMessage()}")
+            self.tell("warning", member, f"logs: {_without_values(record.getMessage())}")
 
 
 class Narrator:
@@ -100,7 +104,7 @@ class Narrator:
         self._driver = driver
         self._name = driver.config.name
         self._has_stopped = False
-        self._running_jobs: dict[str, Job | None] = {}
+        self._running_jobs: dict[bytes, Job | None] = {}
         self._written: LRUDict[tuple[Scope | str, str], None] = LRUDict()
         self._own_deletions: LRUDict[tuple[Scope | str, str], None] = LRUDict()
         """The keys that the program has deleted, until the member's copy shows that."""
@@ -157,7 +161,8 @@ class Narrator:
         """Tell of a write, and remember its key for :meth:`tell_unshared_writes`."""
         verb = "deletes" if is_deletion else "sets"
         self._tell("write", f"{verb} {_describe_key(place, key)}")
-        self._written.put((place, key), None, WRITES_CHECKED)
+        if place is not Scope.STATE:  # a member's own state ends with it in any case
+            self._written.put((place, key), None, WRITES_CHECKED)
         if is_deletion:
             self._own_deletions.put((place, key), None, WRITES_CHECKED)
 
@@ -170,25 +175,36 @@ class Narrator:
         """Tell that another member's write has arrived, or that a key has gone."""
         is_own_deletion = (place, key) in self._own_deletions
         self._own_deletions.pop((place, key), None)
+        if place is not Scope.STATE:
+            self._note_arrival(place, key)
         if is_gone and not is_own_deletion:
             # A replica does not know whether a key has expired, or who has deleted it.
             self._tell("copy", f"drops {_describe_key(place, key)}")
         elif not is_gone and writer != self._name:
             self._tell("copy", f"receives {_describe_key(place, key)} from {writer}")
 
+    def _note_arrival(self, place: Scope | str, key: str) -> None:
+        """Count a peer's write as shared, even if this member's copy changes again, or is lost."""
+        for peer in self._peers():
+            may_be_its_write = (place, key) in peer._written
+            if may_be_its_write and peer._value(place, key) == self._value(place, key):
+                peer._written.pop((place, key), None)
+
     def tell_unshared_writes(self) -> None:
         """Name the writes that no other running member has, because this process is to die."""
         peers = self._peers()
+        if not (peers and self._driver.readiness.has_had_peers):
+            return  # a lone member has nobody to share with
         unshared = [
             _describe_key(place, key)
             for place, key in list(self._written)  # a copy, because a thread may still write
-            # A member's own state ends with it in any case.
-            if place is not Scope.STATE and peers and not self._is_shared(place, key, peers)
+            if not self._is_shared(place, key, peers)
         ]
         if unshared:
             others = len(unshared) - KEYS_NAMED
             keys = ", ".join(unshared[-KEYS_NAMED:]) + (f" and {others} more" if others > 0 else "")
-            self._tell("write", f"dies before any peer has its write of {keys}")
+            store = "" if self._driver.store is None else "; its store may have saved that"
+            self._tell("write", f"dies before any peer has its change of {keys}{store}")
 
     def _is_shared(self, place: Scope | str, key: str, peers: list[Narrator]) -> bool:
         value = self._value(place, key)
@@ -228,33 +244,35 @@ class Narrator:
 
     # -- jobs ---------------------------------------------------------------------------
 
-    def run_started(self, key: str, job: Job | None) -> None:
+    def run_started(self, spec: JobSpec, job: Job | None) -> None:
         """Tell of a run, and of what no member knows: whether the job still runs elsewhere."""
-        sentence = f"starts {_quoted(key)}"
+        name = spec.name  # jobs with one key and different tags are different jobs
+        sentence = f"starts {_quoted(spec.key)}"
         if job is not None:  # not through `use_token`, which keeps the member from replacing it
             sentence += f" with token {job.token}"
-        rivals = [peer._as_runner(key) for peer in self._peers() if key in peer._running_jobs]
-        last_runner = self._story.last_runners.get(key, self._name)
+        rivals = [peer._as_runner(name) for peer in self._peers() if name in peer._running_jobs]
+        last_runner = self._story.last_runners.get(name, self._name)
         if rivals:
             sentence += f", while it still runs on {', '.join(rivals)}"
         elif last_runner != self._name:
             sentence += f": it has moved from {last_runner}"
         self._tell("job", sentence)
-        self._running_jobs[key] = job
-        self._story.last_runners[key] = self._name
+        self._running_jobs[name] = job
+        self._story.last_runners[name] = self._name
 
-    def _as_runner(self, key: str) -> str:
+    def _as_runner(self, name: bytes) -> str:
         """Name this member, and say so if no token can fence off its run of a job."""
-        job = self._running_jobs[key]
+        job = self._running_jobs[name]
         ignores_token = job is not None and not job.read_token
         return f"{self._name} (which has not read its token)" if ignores_token else self._name
 
-    def run_ended(self, key: str, outcome: RunOutcome, error: BaseException | None) -> None:
+    def run_ended(self, spec: JobSpec, outcome: RunOutcome, error: BaseException | None) -> None:
         """Tell how a run has ended, and keep a failed assertion for pytest's summary."""
-        self._running_jobs.pop(key, None)
-        self._tell("job", _RUN_ENDS[outcome].format(key=_quoted(key), error=type(error).__name__))
+        self._running_jobs.pop(spec.name, None)
+        key = _quoted(spec.key)
+        self._tell("job", _RUN_ENDS[outcome].format(key=key, error=type(error).__name__))
         if error is not None:
-            self._keep_assertions(f"the job {key!r}", error)
+            self._keep_assertions(f"the job {spec.key!r}", error)
 
     # -- the member ---------------------------------------------------------------------
 
@@ -272,6 +290,12 @@ class Narrator:
     def _keep_assertions(self, where: str, error: BaseException) -> None:
         if not self._has_stopped:
             FAILED_ASSERTIONS.add(f"{where} of {self._name}", error)
+
+
+def _without_values(warning: str) -> str:
+    """Cut a warning where it begins to quote an error of the program, which may quote a value."""
+    quoting = _QUOTING.search(warning)
+    return warning if quoting is None else warning[: quoting.end()]
 
 
 def _describe_key(place: Scope | str, key: str) -> str:

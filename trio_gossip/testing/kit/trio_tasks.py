@@ -34,15 +34,18 @@ class _Pausable(CoroutineProxy[Any]):
     def __init__(self, task: trio.lowlevel.Task, gate: Gate) -> None:
         super().__init__(task.coro)
         self._task = task
-        self._gate = gate
+        self.gate = gate
         self._put_off: list[Any] = []
+
+    def _is_stopped(self) -> bool:
+        return self.gate.is_shut
 
     def send(self, value: Any) -> Any:
         value = self._put_off.pop() if self._put_off else value
-        if not self._gate.is_shut:
+        if not self._is_stopped():
             return super().send(value)
         self._put_off.append(value)
-        self._gate.stopped_tasks.append(self._task)
+        self.gate.stopped_tasks.append(self._task)
         # A timeout is a cancellation, and a paused process must notice it only when it resumes.
         waiting = trio.lowlevel.wait_task_rescheduled(lambda _: trio.lowlevel.Abort.FAILED)  # noqa: ASYNC105 - stepped below
         try:
@@ -51,13 +54,38 @@ class _Pausable(CoroutineProxy[Any]):
             waiting.close()
 
 
+class _PausableTree(_Pausable):
+    """The coroutine of a handler or job without a program, or of a task in one of its nurseries.
+
+    A context variable would also reach the tasks that it starts elsewhere, such as those of another
+    member that it restarts.
+    """
+
+    def __init__(self, task: trio.lowlevel.Task, gate: Gate, root: trio.lowlevel.Task) -> None:
+        super().__init__(task, gate)
+        self.tree = gate, root
+
+    def _is_stopped(self) -> bool:
+        gate, root = self.tree
+        # `Nursery.start` may have moved the task out of the tree in which it began.
+        return gate.is_shut and (self._task is root or _encloses(root, self._task.parent_nursery))
+
+
 class _Pauser(trio.abc.Instrument):
     def task_spawned(self, task: trio.lowlevel.Task) -> None:
         if (gate := task.context.get(_GATE)) is not None:
             task.coro = cast("Any", _Pausable(task, gate))
 
 
+class _TreePauser(trio.abc.Instrument):
+    def task_spawned(self, task: trio.lowlevel.Task) -> None:
+        assert task.parent_nursery is not None, "only trio's first task has no parent"
+        if (tree := getattr(task.parent_nursery.parent_task.coro, "tree", None)) is not None:
+            task.coro = cast("Any", _PausableTree(task, *tree))
+
+
 _PAUSER: Final = _Pauser()
+_TREE_PAUSER: Final = _TreePauser()
 
 
 def pause_with(gate: Gate) -> None:
@@ -68,17 +96,17 @@ def pause_with(gate: Gate) -> None:
 
 
 async def _stop_while_shut(gate: Gate) -> None:
-    """Call :func:`pause_with` unless it applies already, and wait if the process is paused now."""
-    if _GATE.get() is not gate:
-        pause_with(gate)
+    """Make the current task and its nurseries stop while a gate is shut, also if it is shut now."""
+    task = trio.lowlevel.current_task()
+    trio.lowlevel.add_instrument(_TREE_PAUSER)
+    if getattr(task.coro, "tree", None) != (gate, task):  # a job that has raised is offered again
+        task.coro = cast("Any", _PausableTree(task, gate, task))
     if gate.is_shut:
         await trio.lowlevel.checkpoint()
 
 
 def pause_handlers_and_jobs(driver: Any, gate: Gate) -> None:
-    """Make a member's handlers and added jobs stop with it, unless all its tasks do so anyway."""
-    if _GATE.get() is not None:  # the member was opened by a program
-        return
+    """Make a member's handlers and added jobs stop with it. Those of a program do so anyway."""
     call_handler = driver.rpc_server.call
     serve_job = driver.jobs.serve
 
@@ -212,7 +240,7 @@ async def holding_clock() -> AsyncGenerator[None]:
                 await trio.sleep(0 if is_frozen else POLL_INTERVAL)
 
     waiting_task = trio.lowlevel.current_task()
-    gate = _GATE.get()
+    gate: Gate | None = getattr(waiting_task.coro, "gate", None)
     scope = trio.CancelScope()
     trio.lowlevel.spawn_system_task(run)
     try:
