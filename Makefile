@@ -29,7 +29,7 @@ HANGS := -o faulthandler_timeout=1200 -o faulthandler_exit_on_timeout=true
 SEEDS ?= 1000
 MINUTES ?= 10
 
-.PHONY: help demo test test-long test-all test-pythons test-lowest test-newest test-free-threaded peers windows platforms seeds soak soak-histories mutants fuzz fuzz-short lint format cover bench docs clean
+.PHONY: help demo test test-long test-all test-pythons test-lowest test-newest test-free-threaded peers windows platforms seeds soak soak-histories mutants guards fuzz fuzz-short lint format cover bench docs clean
 
 help:
 	@echo "make demo       run three local agents through a crash, a restart and a leave"
@@ -47,6 +47,7 @@ help:
 	@echo "make soak       play histories, then clusters, with new seeds for $(MINUTES) minutes each (MINUTES=n)"
 	@echo "make soak-histories  play only the random histories of start-up, jobs, RPC, topics and presence"
 	@echo "make mutants    report which injected protocol bugs the tests catch (mutation testing)"
+	@echo "make guards     list the conditions whose removal fails no test (AREA=name; COMMENTED=1, ONLY=regex, LONG=1, FRESH=1)"
 	@echo "make fuzz       fuzz every parser with atheris for $(MINUTES) minutes (MINUTES=n, RUNS=n, TARGET=name)"
 	@echo "make fuzz-short fuzz every parser with the same 500 inputs in every run"
 	@echo "make lint       run ruff, mypy --strict, pyright, and the tests that read the whole source"
@@ -147,6 +148,9 @@ soak-histories: $(STAMP)
 
 mutants: $(STAMP)
 	$(BIN)/python -m tests.mutants.noticing --jobs $(JOBS)
+
+guards: $(STAMP)
+	$(BIN)/python -m tests.guards $(AREA) --only="$(ONLY)" $(if $(COMMENTED),--commented) $(if $(LONG),--long) $(if $(FRESH),--fresh)
 
 fuzz: $(FUZZ_STAMP)
 	$(BIN)/python -m tests.fuzz.run $(if $(RUNS),--runs $(RUNS),--minutes $(MINUTES)) $(if $(TARGET),--target $(TARGET))

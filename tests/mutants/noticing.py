@@ -2,8 +2,8 @@
 
 ``make mutants`` runs this module, and ``noticed.json`` records the test for each mutant.
 
-pytest collects the protocol tests once. For each mutant the process forks, and the child applies
-the mutant and runs tests until one fails. It starts with the test that detected the mutant last
+pytest collects the protocol tests once. For each mutant the process applies it and forks, and the
+child runs tests until one fails. It starts with the test that detected the mutant last
 time, followed by the tests whose names and imports best match the mutant's description and patches.
 """
 
@@ -14,16 +14,14 @@ import json
 import math
 import os
 import re
-import signal
 import subprocess
 import sys
 from collections import Counter
+from contextlib import nullcontext
 from pathlib import Path
 
-from _pytest.runner import runtestprotocol
-from hypothesis import Phase, settings
-
 from tests.mutants import CATALOGUE
+from tests.mutants.forking import first_failing, skip_shrinking, words
 
 NOTICED = Path(__file__).with_name("noticed.json")
 TESTS = (
@@ -39,7 +37,7 @@ NOT_QUICK = ("slow", "long", "peers")
 QUICK = " and ".join(f"not {mark}" for mark in NOT_QUICK)
 """The marker expression of ``make test``."""
 SECONDS = 100
-"""Timeout per test. A test that runs longer is assumed to hang because of the mutant."""
+"""CPU time per test. A test that needs more is assumed to hang because of the mutant."""
 
 
 class Noticing:
@@ -49,18 +47,16 @@ class Noticing:
         self.names = names
 
     def pytest_runtestloop(self, session):
-        # Any failing example is enough. It is never read, so skip shrinking.
-        settings.register_profile(
-            "mutants", parent=settings(), phases=[Phase.explicit, Phase.generate], database=None
-        )
-        settings.load_profile("mutants")
+        skip_shrinking()
         known = json.loads(NOTICED.read_text()) if NOTICED.exists() else {}
         alike = Likeness(session.items)
         for mutant in CATALOGUE:
             if mutant.name in self.names:
                 items = alike.ordered(mutant)
                 items.sort(key=lambda item: item.nodeid != known.get(mutant.name))
-                print(f"\n{mutant.name}\t{first_failing(mutant, items)}", flush=True)
+                with mutant.applied():
+                    failed = first_failing(items, lambda _: nullcontext(SECONDS))
+                print(f"\n{mutant.name}\t{failed.nodeid if failed else ''}", flush=True)
         return True
 
 
@@ -87,42 +83,6 @@ class Likeness:
             return sum(self.worth[word] for word in each[1] & own)
 
         return [item for item, _ in sorted(self.words, key=likeness, reverse=True)]
-
-
-def words(text):
-    """Return the set of words in a sentence or an identifier, without a plural "s"."""
-    found = re.findall(r"[a-z]{3,}", re.sub(r"(?<=[a-z])(?=[A-Z])", " ", text).lower())
-    return {word.removesuffix("s") for word in found}
-
-
-def first_failing(mutant, items):
-    """Run tests against ``mutant`` in a fork; return the first failing test's id, or ""."""
-    reading, writing = os.pipe()
-    child = os.fork()
-    if child:
-        os.close(writing)
-        with os.fdopen(reading) as pipe:
-            tried = pipe.read().split("\n")
-        _, status = os.waitpid(child, 0)
-        return "" if status == 0 else tried[-2]
-    status = 1
-    try:
-        null = os.open(os.devnull, os.O_WRONLY)
-        os.dup2(null, 1)
-        os.dup2(null, 2)
-        signal.signal(signal.SIGALRM, signal.SIG_DFL)
-        with mutant.applied():
-            for item, following in zip(items, [*items[1:], None], strict=True):
-                os.write(writing, f"{item.nodeid}\n".encode())
-                signal.alarm(SECONDS)
-                if any(
-                    each.failed for each in runtestprotocol(item, log=False, nextitem=following)
-                ):
-                    break
-            else:
-                status = 0
-    finally:
-        os._exit(status)
 
 
 def pytest_configure(config):

@@ -1,0 +1,96 @@
+"""The areas of ``make guards``: their sources, and the tests that may reach those."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import NamedTuple
+
+ROOT = Path(__file__).resolve().parents[2]
+PACKAGES = ("trio_gossip", "transports/trio_gossip_transports")
+
+
+class Area(NamedTuple):
+    """Patterns of files and folders, separated by spaces: within the packages, and in ``tests``."""
+
+    sources: str
+    tests: str
+
+    def source_files(self) -> list[str]:
+        """Return the paths of the source files, from the project's root."""
+        found = _matches(self.sources, PACKAGES)
+        files = (
+            file for path in found for file in (path.rglob("*.py") if path.is_dir() else [path])
+        )
+        return sorted(file.relative_to(ROOT).as_posix() for file in files)
+
+    def test_paths(self) -> list[str]:
+        """Return the arguments for pytest."""
+        return [path.relative_to(ROOT).as_posix() for path in _matches(self.tests, ["tests"])]
+
+
+def _matches(patterns: str, folders) -> list[Path]:
+    found = []
+    for pattern in patterns.split():
+        paths = [path for folder in folders for path in sorted((ROOT / folder).glob(pattern))]
+        if not paths:
+            raise FileNotFoundError(f"an area lists {pattern}, which does not exist")
+        found += paths
+    return found
+
+
+AREAS = {
+    "expiring": Area(
+        "services/_expiring _runtime/expiring _api/expiring.py _api/blocking/expiring.py",
+        "services/expiring runtime/expiring api/test_expiring*.py api/blocking/test_shared_data.py",
+    ),
+    "state": Area(
+        "services/_state _runtime/state _api/state.py",
+        "services/state api/test_state*.py api/test_clocks.py runtime/test_state*.py",
+    ),
+    "store": Area("_runtime/store", "runtime/store"),
+    "topics": Area(
+        "services/_topics _runtime/topics _api/topics.py _api/blocking/topics.py",
+        "services/topics runtime/topics runtime/rounds api/blocking/test_topics*.py",
+    ),
+    "presence": Area(
+        "services/_presence services/_hints _runtime/presence.py _api/presence.py",
+        "services/presence services/hints runtime/presence runtime/rounds"
+        " api/blocking/test_presence*",
+    ),
+    "calls": Area(
+        "services/_rpc _runtime/rpc _runtime/pump.py _runtime/drain.py _api/calls.py"
+        " _api/stream*.py",
+        "services/rpc runtime/rpc runtime/drain api/test_json_calls.py api/test_serf_wire.py"
+        " api/blocking/test_direct*.py api/typed/test_streams.py",
+    ),
+    "blocking": Area("_api/blocking", "api/blocking"),
+    "typed": Area("_api/typed", "api/typed"),
+    "jobs": Area(
+        "services/_jobs _runtime/jobs _api/job*.py _process/job_frames.py",
+        "services/jobs runtime/jobs",
+    ),
+    "encryption": Area(
+        "_encrypted _keyring _tls services/_keys _api/keys.py",
+        "transports/encrypted transports/keyring transports/tls services/keys api/test_key*.py"
+        " codec/test_sealed*.py",
+    ),
+    "codecs": Area("codec", "codec"),
+    "serf": Area("services/_serf", "services/serf api/test_serf_wire.py api/test_keys.py"),
+    "detector": Area("engine/_detector", "engine/detector runtime/test_evidence.py"),
+    "membership": Area(
+        "engine/_claims engine/_anti_entropy engine/membership",
+        "engine/claims engine/anti_entropy engine/membership engine/test_*.py",
+    ),
+    "finding": Area("services/_finding _runtime/finding", "services/finding runtime/finding"),
+    "quorum": Area(
+        "services/_quorum _runtime/quorum.py _runtime/readiness.py",
+        "services/quorum runtime/quorum api/test_quorum*.py runtime/test_state_readiness*.py",
+    ),
+    "process": Area("_process", "process"),
+    "story": Area(
+        "testing/kit/story.py testing/kit/folding.py testing/kit/assertions.py"
+        " testing/kit/trio_tasks.py",
+        "testing/kit/test_story.py testing/kit/test_pausing.py testing/kit/test_on_trio.py"
+        " testing/test_failed_assertions.py",
+    ),
+}
