@@ -9,7 +9,7 @@ from datetime import timedelta
 import pytest
 from prometheus_client import generate_latest
 
-from tests.api.test_metrics import registered, samples, troubles
+from tests.api.scraping import registered, samples, troubles
 from trio_gossip import (
     ClusterStoppedError,
     LocalProtocolError,

@@ -9,8 +9,8 @@ import pytest
 import trio
 import yaml
 from prometheus_client import CollectorRegistry, generate_latest, start_http_server
-from prometheus_client.parser import text_string_to_metric_families
 
+from tests.api.scraping import registered, samples, troubles
 from tests.project.files import ROOT
 from tests.transports.tls_helpers import over
 from trio_gossip import Cluster, Config, LocalProtocolError, open_cluster
@@ -24,30 +24,6 @@ from trio_gossip_transports import (
     open_socket_transport,
     start_member,
 )
-
-
-def registered(cluster):
-    registry = CollectorRegistry()
-    registry.register(ClusterCollector(cluster))
-    return registry
-
-
-def own_labels(sample):
-    return [value for name, value in sample.labels.items() if name not in ("cluster", "member")]
-
-
-def samples(text):
-    """Return the sample values by name and labels, omitting the two labels common to all."""
-    return {
-        (sample.name.removeprefix(PREFIX), *own_labels(sample)): sample.value
-        for family in text_string_to_metric_families(text)
-        for sample in family.samples
-    }
-
-
-def troubles(cluster):
-    found = samples(generate_latest(registered(cluster)).decode())
-    return {key[1]: value for key, value in found.items() if key[0] == "trouble"}
 
 
 async def test_each_kind_of_trouble_has_a_gauge_an_alert_and_an_entry(gossip_network):

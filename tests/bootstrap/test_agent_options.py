@@ -9,7 +9,8 @@ from inspect import signature
 import pytest
 import trio
 
-from tests.cli.certificate_files import OTHER_CA, issued, write_member
+from tests.bootstrap.options import QUICK, echo, tls
+from tests.cli.certificate_files import OTHER_CA, issued
 from tests.cli.control.control_helpers import connect, send_request, wait_until
 from trio_gossip import Config, ConfigError, JoinError, MemberState, open_member, start_member
 from trio_gossip._bootstrap.options.table import OPTIONS
@@ -20,16 +21,6 @@ from trio_gossip_transports import Key, Keyring
 pytestmark = pytest.mark.sockets
 
 HERE = "127.0.0.1:0"
-QUICK = {"profile": "local", "leave_linger": 0.0}
-
-
-def tls(folder, name, **how):
-    files = write_member(folder, name, **how)
-    return {"tls_cert": files.certificate, "tls_key": files.key, "tls_ca": files.ca}
-
-
-async def echo(question):
-    return question.payload
 
 
 def test_every_option_of_the_agent_has_an_argument_or_a_setting():

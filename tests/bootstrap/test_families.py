@@ -8,8 +8,8 @@ from contextlib import ExitStack
 import pytest
 import trio
 
-from tests.cli.agent.test_hosts import hosts
 from tests.cli.processes import PATIENCE, environment
+from tests.hosts import hosts
 from trio_gossip._bootstrap import ports
 from trio_gossip._model.addresses import Address
 

@@ -10,7 +10,7 @@ from functools import partial
 import pytest
 import trio
 
-from tests.bootstrap.test_agent_options import QUICK, echo, tls
+from tests.bootstrap.options import QUICK, echo, tls
 from trio_gossip import Address, ConfigError, Key, Keyring, open_member, start_member
 from trio_gossip._bootstrap.security import Security
 from trio_gossip.contrib._member import ProcessMember

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.agent.test_hosts import hosts
+from tests.hosts import hosts
 from tests.project.mixed import ROOT, unpack
 from trio_gossip_transports import Key, Keyring
 

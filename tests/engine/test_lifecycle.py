@@ -5,7 +5,7 @@ import random
 import pytest
 
 from tests.engine.bench import address_of, settled
-from tests.engine.test_services import ServiceBench
+from tests.engine.service_bench import ServiceBench
 from trio_gossip._model.config.settings import Config
 from trio_gossip._model.errors import ConfigError
 from trio_gossip.codec.messages import Dead, Leave

@@ -23,8 +23,8 @@ from tests.fuzz.steps import step
 from tests.fuzz.targets import CORPUS, TARGETS
 from tests.fuzz.topics import topic_seeds
 from tests.project.files import ROOT
-from tests.services.serf.test_hostile import MESSAGES as SERF_MESSAGES
-from tests.services.serf.test_hostile import STATE as SERF_STATE
+from tests.services.serf.samples import MESSAGES as SERF_MESSAGES
+from tests.services.serf.samples import STATE as SERF_STATE
 from trio_gossip._control.wire import DONE, ERROR, ROW, pack, rows_of
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.members import VERSIONS_DEFAULT

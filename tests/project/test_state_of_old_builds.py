@@ -3,12 +3,11 @@
 import json
 import subprocess
 import sys
-import threading
-from contextlib import contextmanager
 
 import pytest
 
-from tests.project.mixed import HOST, PATIENCE, Life, lasting_port, unpack
+from tests.project.mixed import HOST, PATIENCE, unpack
+from tests.project.old_members import old_member
 from trio_gossip import start_member
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -21,22 +20,6 @@ LONG = "x" * 5000
 )
 def code(request, tmp_path_factory):
     return unpack(request.param, tmp_path_factory.mktemp("old"))
-
-
-@contextmanager
-def old_member(code):
-    changed = threading.Condition()
-    old = Life("old", 1, lasting_port(), code, changed)
-
-    def wait_until(condition):
-        with changed:
-            assert changed.wait_for(condition, PATIENCE), old
-
-    try:
-        wait_until(lambda: old.is_up)
-        yield old, wait_until
-    finally:
-        old.kill()
 
 
 @pytest.mark.parametrize("joiner", ["old", "new"])

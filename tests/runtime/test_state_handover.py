@@ -3,7 +3,8 @@
 import pytest
 import trio
 
-from tests.runtime.test_state_readiness import as_older_build, counter, fill
+from tests.runtime.state_holds import as_older_build, counter, fill
+from tests.runtime.stopping import stop
 from trio_gossip import Address, Member, MemberState
 from trio_gossip._runtime.state.drain import choose_heirs
 from trio_gossip.codec._services import STATE_SERVICE
@@ -14,18 +15,6 @@ from trio_gossip.services._state.plane import StatePlane
 
 def warnings(caplog):
     return [each.getMessage() for each in caplog.records if each.name == "trio_gossip.drain"]
-
-
-async def stop(network, *members):
-    """Stop members gracefully, all at once."""
-
-    async def leave(member):
-        await member.leave()
-        await network.crash(member)
-
-    async with trio.open_nursery() as nursery:
-        for member in members:
-            nursery.start_soon(leave, member)
 
 
 async def fill_by_script(network, seed, count, size=60_000):

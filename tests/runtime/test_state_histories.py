@@ -6,8 +6,8 @@ from contextlib import AsyncExitStack, suppress
 import pytest
 import trio
 
-from tests.runtime.test_state_handover import stop
-from tests.runtime.test_state_readiness import counter, watch_holds
+from tests.runtime.state_holds import counter, watch_holds
+from tests.runtime.stopping import stop
 from trio_gossip import JoinError
 
 BOUND = 30

@@ -5,28 +5,11 @@ from contextlib import AsyncExitStack, suppress
 import pytest
 import trio
 
+from tests.runtime.state_holds import as_older_build, counter, fill, watch_holds
 from tests.tiers import first_quick
 from trio_gossip import JoinError
-from trio_gossip._runtime.readiness import Hold
 from trio_gossip.services._state import catch_up, service
 from trio_gossip.services._state.status import PeerStatus, encode_status, parse_status_untrusted
-from trio_gossip.services.base import RequestRefusedError
-
-
-def counter(member, name):
-    return member.statistics().engine.counters.get(name, 0)
-
-
-def watch_holds(member):
-    """Return a list that gets an entry whenever the member starts to wait for the state."""
-    readiness, holds = member._driver.readiness, []
-    readiness.listeners.append(lambda: Hold.STATE in readiness and holds.append(readiness.cause))
-    return holds
-
-
-def fill(member, count, size=900):
-    for number in range(count):
-        member.shared.set(f"{member.local.name}/{number}", bytes(size))
 
 
 def offer_migration(nursery, member, runs):
@@ -43,22 +26,6 @@ def offer_migration(nursery, member, runs):
 def without_streams(monkeypatch):
     """Lose every request of the state service."""
     monkeypatch.setattr("trio_gossip.engine._streams.requests._Initiator.opened", lambda *_: None)
-
-
-def as_older_build(member, monkeypatch):
-    """Make a member report only its empty scopes, and refuse status requests."""
-    state = member._driver.state
-    answer = state.answer_untrusted
-
-    def refuse_status(payload, source):
-        if payload[:3] == b"\x83\x01\x03":
-            raise RequestRefusedError("malformed state request: shape")
-        return answer(payload, source)
-
-    monkeypatch.setattr(state, "answer_untrusted", refuse_status)
-    monkeypatch.setattr(
-        state, "state", lambda: encode_status(PeerStatus(state.catch_up.status().empty))
-    )
 
 
 # -- a member waits for the state ------------------------------------------------------------------

@@ -8,8 +8,8 @@ from contextlib import closing
 
 import pytest
 
+from tests.project.readme import APP
 from tests.project.terminal import PATIENCE, Terminal
-from tests.project.test_readme_example import APP
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 

@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 import pytest
 import trio
 
-from tests.web.test_workers import TOKEN, _settings, attach, request_of, scrape, wait_for, worker  # noqa: F401 - worker is a fixture
+from tests.web.workers import TOKEN, _settings, attach, request_of, scrape, wait_for, worker  # noqa: F401 - _settings is a fixture
 from trio_gossip import AnswerError, Config, open_cluster
 from trio_gossip._model.addresses import parse_address
 from trio_gossip.web import _workers, serve_page

@@ -12,9 +12,9 @@ import pytest
 import trio
 from prometheus_client import generate_latest
 
-from tests.api.test_metrics import registered, samples
+from tests.api.scraping import registered, samples
 from tests.testing.page.browser import Browser
-from tests.web.test_page import PROGRAM, ask, shows
+from tests.web.live_page import PROGRAM, ask, shows
 from trio_gossip import JobFailedError, open_member
 from trio_gossip.web import serve_page
 from trio_gossip.web._app import Site

@@ -2,14 +2,13 @@
 
 import json
 import socket
-import time
 from urllib.parse import quote
 
 import pytest
 import trio
 
 from tests.cli.processes import PATIENCE, agent, run
-from tests.testing.page.browser import Browser, find_browser
+from tests.web.live_page import HERE, TOKEN, ask, browser, shows
 from trio_gossip import Config, ContactLost, open_member, serve_cluster
 from trio_gossip._model.addresses import Address
 from trio_gossip._util.version import VERSION
@@ -20,35 +19,7 @@ from trio_gossip.web._auth import AccessGuard
 from trio_gossip.web._serve import Web
 from trio_gossip_transports import MemoryNetwork
 
-PROGRAM = find_browser()
-TOKEN = "a secret of some length"
-HERE = {"host": "localhost:7980"}
-
-
-async def ask(app, path, *, headers=HERE):
-    """Send a request to the ASGI app, and return the response's status, headers and body."""
-    path, _, query = path.partition("?")
-    scope = {
-        "type": "http",
-        "method": "GET",
-        "path": path,
-        "raw_path": path.encode(),
-        "root_path": "",
-        "query_string": query.encode(),
-        "headers": [(name.encode(), value.encode()) for name, value in headers.items()],
-    }
-    messages = []
-
-    async def send(message):
-        messages.append(message)
-
-    async def receive():
-        return {"type": "http.request", "body": b"", "more_body": False}
-
-    await app(scope, receive, send)
-    start, *rest = messages
-    found = {name.decode(): value.decode() for name, value in start["headers"]}
-    return start["status"], found, b"".join(part.get("body", b"") for part in rest).decode()
+__all__ = ["browser"]  # a fixture
 
 
 @pytest.mark.long
@@ -311,27 +282,6 @@ def test_the_ipv6_wildcard_address_listens_on_both_families(monkeypatch):
     with web._listening as listening:
         for host in ["127.0.0.1", "::1"][: 1 + socket.has_dualstack_ipv6()]:
             socket.create_connection((host, listening.getsockname()[1])).close()
-
-
-@pytest.fixture
-def browser(tmp_path):
-    if PROGRAM is None:
-        pytest.skip("no browser: chromium or google-chrome must be in PATH")
-    started = Browser(PROGRAM, tmp_path)
-    yield started
-    started.close()
-
-
-def shows(browser, text, selector="main"):
-    """Wait until the page shows ``text``, and return the elapsed seconds."""
-    began = time.monotonic()
-    script = (
-        f"document.querySelector({json.dumps(selector)}).innerText.includes({json.dumps(text)})"
-    )
-    while not browser.value(script):
-        assert time.monotonic() - began < 60, browser.value("document.body.innerText")
-        browser.value("new Promise((done) => setTimeout(done, 20))")
-    return time.monotonic() - began
 
 
 @pytest.mark.long

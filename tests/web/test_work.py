@@ -6,8 +6,8 @@ from contextlib import ExitStack, asynccontextmanager, suppress
 import pytest
 import trio
 
-from tests.bootstrap.test_agent_options import tls
-from tests.web.test_page import TOKEN, ask, browser, shows  # noqa: F401 - browser is a fixture
+from tests.bootstrap.options import tls
+from tests.web.live_page import TOKEN, ask, browser, shows  # noqa: F401 - browser is a fixture
 from trio_gossip import GossipError, QuestionRefusedError, open_member
 from trio_gossip.web import serve_page
 from trio_gossip.web._app import Site

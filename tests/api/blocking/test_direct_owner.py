@@ -9,7 +9,7 @@ from functools import partial
 
 import pytest
 
-from tests.runtime.rpc.test_owner_catching_up import TYPED, counter, key_of
+from tests.runtime.rpc.owners import TYPED, counter, key_of
 from trio_gossip import (
     AnswerError,
     CallTimeoutError,

@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from tests.testing.kit.test_on_asyncio import on_asyncio
+from tests.testing.kit.on_asyncio import on_asyncio
 from trio_gossip import BroadcastRateError, Lagged, open_member
 
 SOON = 30

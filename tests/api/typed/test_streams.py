@@ -8,8 +8,8 @@ from contextlib import AsyncExitStack, asynccontextmanager, closing
 import pytest
 import trio
 
+from tests.api.typed.backends import TAG, get, run
 from tests.api.typed.game import GOOD, MOVE
-from tests.api.typed.test_backends import TAG, get, run
 from tests.spans import record_spans
 from trio_gossip import (
     AnswerError,

@@ -11,6 +11,7 @@ from tests.engine.detecting import (
     suspicion_of,
     watching,
 )
+from tests.engine.detector.by_stream import answering_by_stream
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.failures import DialFailure, Evidence, Reached, RefusalReason
 from trio_gossip._model.members import MemberState
@@ -364,22 +365,6 @@ def test_a_restarted_process_is_revived_without_a_probe():
 
 
 # -- networks that pass only streams ---------------------------------------------------------------
-
-
-def answering_by_stream():
-    """Return a bench with updates for ``x``, which has acked its probes only by stream."""
-    bench = watching("x", "a")
-    for _ in range(2):
-        start_probe(bench)
-        exchange = streams_to(bench, "x")[-1]
-        bench.do("exchange_opened", exchange)
-        [stream_ping] = bench.frames_sent(exchange)
-        bench.frames(exchange, StreamAck(stream_ping.sequence))
-        bench.wait(1.0)
-    bench.clear()
-    bench.do("broadcast", b"news")
-    bench.wait(2.0)
-    return bench
 
 
 def test_gossip_goes_by_stream_to_a_member_that_acks_only_by_stream():

@@ -6,7 +6,7 @@ import struct
 import pytest
 
 from tests.engine.bench import Bench, address_of, bench_of_three
-from tests.engine.messaging.test_lazy_push import LONG, respond_to_fetch
+from tests.engine.messaging.fetches import LONG, respond_to_fetch
 from tests.tiers import first_quick
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.events import MessageReceived

@@ -6,6 +6,7 @@ import attrs
 import pytest
 
 from tests.engine.bench import Bench, address_of, bench_of_three
+from tests.engine.messaging.fetches import LONG, last_fetch, respond_to_fetch
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.errors import BroadcastRateError, LocalProtocolError
 from trio_gossip._model.events import Delivery, MessageReceived
@@ -25,24 +26,7 @@ from trio_gossip.engine._messaging import gaps, lazy_push
 from trio_gossip.engine._messaging.messages import LAZY_PUSH_UNIT
 from trio_gossip.testing import Simulation
 
-LONG = b"long" * 1000
 ANNOUNCEMENT = Announce("a", 1, 7, len(LONG))
-
-
-def last_fetch(bench):
-    """Return the exchange, the request frame and the peer's address for the latest fetch."""
-    opened = bench.opened()[-1]
-    bench.do("exchange_opened", opened.exchange)
-    (request,) = bench.frames_sent(opened.exchange)
-    assert isinstance(request, ServiceRequest)
-    return opened.exchange, request, opened.address
-
-
-def respond_to_fetch(bench, payload=LONG):
-    """Respond to the latest fetch with ``payload``, and return the payload of the request."""
-    exchange, request, _ = last_fetch(bench)
-    bench.frames(exchange, ServiceAnswer(payload))
-    return request.payload
 
 
 def request_to(bench, mark, source="a"):

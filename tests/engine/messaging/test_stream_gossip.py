@@ -4,7 +4,7 @@ import pytest
 
 from tests.engine.bench import CODEC, alive
 from tests.engine.detecting import watching
-from tests.engine.detector.test_reachability import answering_by_stream
+from tests.engine.detector.by_stream import answering_by_stream
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.members import MemberState
 from trio_gossip.codec.messages import Broadcast, Ping, Refusal, ServiceAnswer, ServiceRequest

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
-from tests.runtime.expiring.test_flush import keys, write
+from tests.runtime.expiring.writing import keys, write
 
 
 def record_readiness(member, observe=lambda: None):

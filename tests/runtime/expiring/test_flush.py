@@ -7,18 +7,10 @@ import math
 import pytest
 import trio
 
+from tests.runtime.expiring.writing import keys, write
 from trio_gossip import LocalProtocolError, MemberState, PeerUnreachableError
 from trio_gossip._runtime.readiness import Hold
 from trio_gossip.services._expiring.channels import Sender
-
-
-def keys(member):
-    return member.expiring("keys", ttl=3600)
-
-
-async def write(member, key, **options):
-    keys(member).set(key, b"v")
-    return await keys(member).flush(**options)
 
 
 async def test_a_timeout_names_only_the_members_that_have_not_confirmed(gossip_network):

@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from tests.project.mixed import HOST, PATIENCE, unpack
-from tests.project.test_state_of_old_builds import old_member
+from tests.project.old_members import old_member
 from trio_gossip import LocalProtocolError, open_member, start_member
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]

@@ -14,7 +14,7 @@ import pytest
 import trio
 import trio.testing
 
-from tests.runtime.jobs.test_hosted import HERE, PATIENCE, play
+from tests.runtime.jobs.hosted import HERE, PATIENCE, play
 from trio_gossip import Call, JobFailedError, current_job, open_member, start_member
 from trio_gossip.testing.kit.loop import VirtualLoop
 

@@ -8,16 +8,9 @@ from datetime import datetime
 
 import pytest
 
+from tests.runtime.jobs.hosted import HERE, PATIENCE, play
 from trio_gossip import LocalProtocolError, current_job, open_member, start_member
 from trio_gossip.testing import AsyncioNetwork
-
-HERE = "127.0.0.1:0"
-PATIENCE = 60
-
-
-def play(main):
-    network = AsyncioNetwork(0)
-    return network.run(main, network)
 
 
 async def swallow_once(steps):

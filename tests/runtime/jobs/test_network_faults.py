@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 import trio
 
-from tests.runtime.jobs.test_once import Migration
+from tests.runtime.jobs.migration import Migration
 from trio_gossip import JoinError
 
 pytestmark = pytest.mark.long

@@ -7,6 +7,7 @@ from itertools import pairwise
 import pytest
 import trio
 
+from tests.runtime.jobs.counting import counted
 from trio_gossip import LocalProtocolError, current_job
 
 
@@ -268,10 +269,6 @@ async def test_no_period_repeats_if_the_runner_is_isolated_and_its_standby_repla
                 await trio.sleep(30)
                 assert list(member.jobs()[0].runners) == [new]
     assert len(periods) == 1
-
-
-def counted(name, *members):
-    return sum(each.statistics().engine.counters.get(name, 0) for each in members)
 
 
 @pytest.mark.long

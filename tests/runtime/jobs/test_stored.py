@@ -7,7 +7,7 @@ import pytest
 import trio
 
 import trio_gossip
-from tests.runtime.jobs.test_periodic import counted
+from tests.runtime.jobs.counting import counted
 from trio_gossip import LocalProtocolError, current_job
 from trio_gossip.services._jobs import records
 

@@ -5,8 +5,9 @@ from contextlib import suppress
 
 import pytest
 import trio
+from prometheus_client import generate_latest
 
-from tests.api.test_metrics import generate_latest, registered, samples
+from tests.api.scraping import registered, samples
 from trio_gossip import AnswerError, Call, CallTimeoutError, GossipError, open_member, start_member
 from trio_gossip.services._rpc.tally import NAMES_MAX
 

@@ -6,8 +6,8 @@ from functools import partial
 import pytest
 import trio
 
+from tests.runtime.rpc.owners import TYPED, counter, key_of
 from trio_gossip import (
-    Call,
     CallTimeoutError,
     ClusterStoppedError,
     QuestionRefusedError,
@@ -16,8 +16,6 @@ from trio_gossip import (
 from trio_gossip._runtime.readiness import Hold
 from trio_gossip._runtime.rpc.owner import CATCH_UP_SECONDS
 from trio_gossip.testing import AsyncioNetwork
-
-TYPED = Call("typed", int, str)
 
 
 def serve(*members, limit=1000):
@@ -46,18 +44,6 @@ def hold(*members, reason=Hold.EXPIRING, cause="a test says so"):
 
 
 release = partial(hold, cause=None)
-
-
-def key_of(member, *ranking):
-    """Return a key whose first owners are these."""
-    for key in map(str, range(1000)):
-        if tuple(owner.name for owner in member.owners(key, len(ranking))) == ranking:
-            return key
-    raise AssertionError(ranking)
-
-
-def counter(member, name):
-    return member.statistics().engine.counters.get(name, 0)
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from unittest import mock
 import pytest
 
 from tests.cli.processes import environment, refusal, run
-from tests.runtime.store.test_file import SPOILED, contents, opened, write
+from tests.runtime.store.files import SPOILED, contents, opened, write
 from trio_gossip import ConfigError, open_member, start_member
 from trio_gossip._runtime.store import backup, location, writer
 from trio_gossip._runtime.store.file import StoreFile
@@ -135,7 +135,7 @@ def test_a_store_that_stays_locked_fails_the_command(path, target, monkeypatch):
 
 WRITER = """
 import itertools, sys, time
-from tests.runtime.store.test_file import opened, write
+from tests.runtime.store.files import opened, write
 from trio_gossip._runtime.store import location
 location.BUSY_SECONDS = 60
 file = opened(sys.argv[1])

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.runtime.test_state_handover import stop
-from tests.runtime.test_state_readiness import counter, fill, watch_holds
+from tests.runtime.state_holds import counter, fill, watch_holds
+from tests.runtime.stopping import stop
 from trio_gossip import ConfigError, open_member
 from trio_gossip._runtime.store import keeper, shared_keys
 from trio_gossip._runtime.store.locks import LockedError

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli.processes import run_python
-from tests.runtime.store.test_file import contents, opened, read_all, write
+from tests.runtime.store.files import contents, opened, read_all, write
 from trio_gossip._runtime.store import location, locks
 from trio_gossip._runtime.store.location import Location
 from trio_gossip._runtime.store.locks import LockedError
@@ -32,7 +32,7 @@ def held(path, kind):
 
 WRITE = """
 import sys
-from tests.runtime.store.test_file import opened, write
+from tests.runtime.store.files import opened, write
 write(opened(sys.argv[1]), "max", k=b"2")
 """
 
@@ -84,7 +84,7 @@ def test_a_copy_of_the_descriptor_does_not_prolong_the_lock(path):
 
 ORPHAN = """
 import os, sys
-from tests.runtime.store.test_file import opened, write
+from tests.runtime.store.files import opened, write
 from trio_gossip._runtime.store import location, locks
 locks.FORK_SECONDS, location.BUSY_SECONDS = 0, 10
 with locks.transactions.lock, locks.hold_lock_file(sys.argv[1] + "-lock", 10, is_writing=True):
@@ -101,7 +101,7 @@ def test_a_child_does_not_keep_the_lock_of_a_parent_that_has_died(path):
 
 AFTER_SUDO = """
 import os, sys
-from tests.runtime.store.test_file import opened, write
+from tests.runtime.store.files import opened, write
 path = sys.argv[1]
 write(opened(path), "max", k=b"1")
 for each in (os.path.dirname(path), path):

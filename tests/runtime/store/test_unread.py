@@ -5,8 +5,8 @@ from contextlib import AsyncExitStack, asynccontextmanager
 import pytest
 import trio
 
-from tests.runtime.test_state_handover import stop
-from tests.runtime.test_state_readiness import as_older_build, watch_holds
+from tests.runtime.state_holds import as_older_build, watch_holds
+from tests.runtime.stopping import stop
 from trio_gossip.services._state.catch_up import WAIT_SECONDS_MAX, YOUNG_SECONDS
 
 STORE = "gossip.db"

@@ -2,32 +2,15 @@
 
 import random
 
-import msgpack
 import pytest
 
-from tests.services.serf.test_queries import (
-    EVENT_OF_AN_AGENT,
+from tests.services.serf.messages import merge
+from tests.services.serf.queries import (
     NAMES,
-    OF_AN_AGENT,
     World,
-    by_tag,
-    query,
 )
-from tests.services.serf.test_service import JOIN_OF_S2, LEAVE_OF_PY, merge, message, state
+from tests.services.serf.samples import MESSAGES, STATE
 
-TARGET = {"IP": bytes((127, 0, 0, 2)), "Port": 1, "Zone": ""}
-MESSAGES = [
-    *(JOIN_OF_S2, LEAVE_OF_PY, EVENT_OF_AN_AGENT, OF_AN_AGENT),
-    query(Filters=[by_tag("role", "^(web|db)$"), b"\0" + msgpack.packb(NAMES)]),
-    query(Name="_serf_conflict", Payload=NAMES[2].encode()),
-    message(5, LTime=1, ID=7, From=NAMES[1], Flags=0, Payload=b"x"),
-    message(9, DestAddr=TARGET, DestName="x") + message(5, LTime=1, ID=7),
-]
-STATE = state(
-    StatusLTimes=dict.fromkeys(NAMES, 3),
-    LeftMembers=[NAMES[1]],
-    Events=[None, {"LTime": 2, "Events": [{"Name": "a", "Payload": b"b"}]}],
-)
 BOMBS = [
     b"\xdc\x04\x00" * 3000,
     b"\x91" * 9000,

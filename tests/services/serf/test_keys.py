@@ -5,8 +5,8 @@ import base64
 import msgpack
 import pytest
 
-from tests.services.serf.test_queries import NAMES, World, query
-from tests.services.serf.test_service import message
+from tests.services.serf.messages import message
+from tests.services.serf.queries import NAMES, World, query
 from trio_gossip import KeyChangeError, LocalProtocolError
 from trio_gossip.services._keys.service import KeyCommand
 from trio_gossip.services._keys.wire import KeyOperation

@@ -1,34 +1,11 @@
 """The Serf service: its Lamport clocks, and its join and leave intents."""
 
-import msgpack
 import pytest
 
 from tests.services.hosts import Hosts
+from tests.services.serf.messages import JOIN_OF_S2, LEAVE_OF_PY, merge, message, state, unpack
 from trio_gossip.services._serf.clock import SEEN_BYTES_MAX, TICKS, Clock, SeenBuffer
 from trio_gossip.services._serf.service import LEAVE_SECONDS, Serf
-
-JOIN_OF_S2 = bytes.fromhex("0182a54c54696d6503a44e6f6465a57365726632")  # serf2, at Lamport time 3
-# py1, at Lamport time 8
-LEAVE_OF_PY = bytes.fromhex("0083a54c54696d6508a44e6f6465a3707931a55072756e65c2")
-
-
-def message(kind, **values):
-    return bytes((kind,)) + msgpack.packb(values, use_bin_type=False)
-
-
-def unpack(data):
-    return data[0], msgpack.unpackb(data[1:])
-
-
-def state(**values):
-    at_rest = {
-        "EventLTime": 1,
-        "Events": [None] * 512,
-        "LTime": 1,
-        "LeftMembers": [],
-        "QueryLTime": 1,
-    }
-    return message(2, **{**at_rest, "StatusLTimes": {}, **values})
 
 
 @pytest.fixture
@@ -47,13 +24,6 @@ def serf(world):
 @pytest.fixture
 def host(world):
     return world.hosts["py1"]
-
-
-def merge(serf, host, data):
-    serf.merge_untrusted(data)
-    while host.deadline <= host.now:
-        host.deadline = float("inf")
-        serf.handle_timeout()
 
 
 def test_a_new_member_gossips_a_join_intent_at_the_merged_lamport_time(serf, host):

@@ -3,7 +3,7 @@
 import attrs
 import pytest
 
-from tests.services.state.test_store import LATER, NOW, compare, deliver_updates, made, shown
+from tests.services.state.replicas import LATER, NOW, compare, deliver_updates, made, shown
 from trio_gossip.services._state.records import Outcome, Record, Scope
 
 AHEAD = NOW + 17 * 3_600_000

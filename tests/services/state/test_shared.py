@@ -6,8 +6,7 @@ from types import SimpleNamespace
 import attrs
 import pytest
 
-from tests.services.state.shared_model import THIS, SharedModel
-from tests.services.state.test_store import (
+from tests.services.state.replicas import (
     COUNTS,
     LATER,
     NOW,
@@ -16,6 +15,7 @@ from tests.services.state.test_store import (
     made,
     shown,
 )
+from tests.services.state.shared_model import THIS, SharedModel
 from tests.services.state.world import START_MS, StateWorld
 from tests.tiers import first_quick
 from trio_gossip.services._state.reconcile import answer_untrusted

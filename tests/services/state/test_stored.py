@@ -5,8 +5,8 @@ import random
 
 import pytest
 
+from tests.services.state.replicas import NOW, made
 from tests.services.state.shared_model import SharedModel
-from tests.services.state.test_store import NOW, made
 from trio_gossip._runtime.store.file import StoreFile
 from trio_gossip._runtime.store.table import Backlog, Table
 from trio_gossip.services._state.records import Record

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.testing.checkers.test_checkers_proofs import after, breaking, notices, patch
+from tests.testing.checkers.proofs import after, breaking, notices, patch
 from trio_gossip._model.events import MemberFailed
 from trio_gossip._model.members import MemberState
 from trio_gossip.engine._claims import writer

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.mutants import CATALOGUE
-from tests.testing.checkers.test_checkers import Story
-from tests.testing.checkers.test_checkers_proofs import BY_NAME, nothing
+from tests.testing.checkers.proofs import BY_NAME, nothing
+from tests.testing.checkers.stories import Story
 from trio_gossip.engine._claims.refutation import Refutation
 from trio_gossip.testing.scenarios.player import play
 from trio_gossip.testing.scenarios.scenario import Scenario

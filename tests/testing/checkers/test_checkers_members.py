@@ -5,7 +5,7 @@ from __future__ import annotations
 import attrs
 import pytest
 
-from tests.testing.checkers.test_checkers_proofs import after, breaking, nothing, notices, patch
+from tests.testing.checkers.proofs import after, breaking, nothing, notices, patch
 from trio_gossip._model.members import MemberState
 from trio_gossip.codec.messages import Dead
 from trio_gossip.engine._claims import rules as claims

@@ -5,7 +5,7 @@ from __future__ import annotations
 import attrs
 import pytest
 
-from tests.testing.checkers.test_checkers import MOVED, Story
+from tests.testing.checkers.stories import MOVED, Story
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.config.settings import Config
 from trio_gossip._model.members import Member, MemberState

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.mutants import CATALOGUE
-from tests.testing.checkers.test_checkers_proofs import BY_NAME
+from tests.testing.checkers.proofs import BY_NAME
 from trio_gossip.testing.scenarios.drawing import GENTLE_PLOTS, PLOTS, plot_of, random_scenario
 from trio_gossip.testing.scenarios.player import play
 from trio_gossip.testing.scenarios.scenario import Scenario

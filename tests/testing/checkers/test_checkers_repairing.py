@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.mutants import CATALOGUE
-from tests.testing.checkers.test_checkers_proofs import breaking, notices, patch
-from tests.testing.simulation.test_broadcast_order import clustered, send_broadcasts
+from tests.testing.checkers.proofs import breaking, notices, patch
+from tests.testing.simulation.broadcasts import clustered, send_broadcasts
 from trio_gossip.engine._anti_entropy.summaries import AntiEntropy
 from trio_gossip.engine._claims.rules import Claims
 from trio_gossip.testing.checkers.base import Findings

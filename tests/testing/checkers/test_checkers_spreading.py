@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.testing.checkers.test_checkers_proofs import breaking, nothing, notices, patch
+from tests.testing.checkers.proofs import breaking, nothing, notices, patch
 from trio_gossip.codec._native import codec
 from trio_gossip.codec.messages import Broadcast, Dead, Suspect
 from trio_gossip.engine._anti_entropy.sessions import PushPullInitiator

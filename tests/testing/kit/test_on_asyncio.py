@@ -10,19 +10,9 @@ from contextlib import asynccontextmanager
 import anyio.to_thread
 import pytest
 
+from tests.testing.kit.on_asyncio import on_asyncio
 from trio_gossip import PeerUnreachableError, open_member, start_member
 from trio_gossip.testing import AsyncioNetwork
-
-
-def on_asyncio(function):
-    """Run an async test on asyncio instead of trio, which is this project's default."""
-
-    def test(gossip_seed):
-        network = AsyncioNetwork(gossip_seed)
-        network.run(function, network)
-
-    test.__name__ = function.__name__
-    return test
 
 
 @pytest.mark.long

@@ -7,7 +7,7 @@ from starlette.applications import Starlette
 from starlette.routing import WebSocketRoute
 from starlette.websockets import WebSocketDisconnect
 
-from tests.testing.kit.test_on_asyncio import on_asyncio
+from tests.testing.kit.on_asyncio import on_asyncio
 from trio_gossip import open_member
 from trio_gossip.testing import WebSocketClosedError
 

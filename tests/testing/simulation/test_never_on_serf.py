@@ -7,7 +7,7 @@ or respond to unknown peers. Traffic is parsed without our codec.
 import msgpack
 import pytest
 
-from tests.testing.simulation.test_never_on_memberlist import COMPOUND, DEAD, NAMES, USER, GoMember
+from tests.testing.simulation.go_member import COMPOUND, DEAD, NAMES, USER, GoMember
 from tests.tiers import first_quick
 from trio_gossip.codec._services import SERF_SERVICE
 from trio_gossip.services._serf.events import Announce

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.testing.simulation.test_shared_table import (
+from tests.testing.simulation.tables import (
     ADDRESSES,
     accept_any,
     members,

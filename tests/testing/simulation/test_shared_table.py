@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.testing.simulation.tables import ADDRESSES, accept_any, members, table_of, walk
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.members import Member, MemberState
 from trio_gossip.engine.membership._table import Entry, Membership
@@ -16,19 +17,6 @@ from trio_gossip.testing.simulation.sharing import SharedTable, TableBase
 
 BASE = 6
 NAMES = [f"n{number}" for number in range(10)]
-ADDRESSES = [Address(f"h{number}", 1) for number in range(12)]
-
-
-def members(count: int) -> list[Member]:
-    return [
-        Member(f"n{number}", Address(f"h{number}", 1), MemberState.ALIVE, 5)
-        for number in range(count)
-    ]
-
-
-def table_of(size: int, seed: int = 1) -> tuple[SharedTable, random.Random]:
-    rng = random.Random(seed)
-    return SharedTable(TableBase.of(members(size)), rng), rng
 
 
 def snapshot(base: TableBase) -> object:
@@ -36,19 +24,6 @@ def snapshot(base: TableBase) -> object:
         return [(id(entry), entry.member, entry.proven, entry.changed_at) for entry in entries]
 
     return fields(base.entries), list(base.rows), fields(base.rows.values()), dict(base.names)
-
-
-def accept_any(_: Entry) -> bool:
-    return True
-
-
-def walk(table: Membership, rng: random.Random, steps: int) -> list[str]:
-    found = []
-    for _ in range(steps):
-        entry = table.next_in_walk(accept_any, rng)
-        assert entry is not None
-        found.append(entry.member.name)
-    return found
 
 
 # -- equivalence with a private table --------------------------------------------------

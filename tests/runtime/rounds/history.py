@@ -1,6 +1,6 @@
 """Random histories of topics and presence, in which six members have the rounds of 400.
 
-Histories with an odd seed lose all hints. ``python -m tests.testing.rounds.history COUNT [FIRST]``
+Histories with an odd seed lose all hints. ``python -m tests.runtime.rounds.history COUNT [FIRST]``
 prints how often each promise was checked, and how often it failed.
 """
 
@@ -14,7 +14,7 @@ from unittest import mock
 
 import trio
 
-from tests.testing.rounds.ledger import ROUND, Fault, Ledger, Process, Span
+from tests.runtime.rounds.ledger import ROUND, Fault, Ledger, Process, Span
 from trio_gossip import Config, GossipError
 from trio_gossip.services._hints import service
 from trio_gossip.services._topics import log, publisher

@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from tests.contrib.worker import lose_hints
-from tests.testing.test_topics import break_streams, counters, read
+from tests.runtime.topics.reading import break_streams, counters, read
 from trio_gossip import Gap
 from trio_gossip._runtime.topics.flush import TopicFlush
 

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 import trio
 
-from tests.testing.test_topics import read
+from tests.runtime.topics.reading import read
 from trio_gossip import Gap
 from trio_gossip.codec import NativeCodec
 from trio_gossip.codec.messages import ServiceAnswer

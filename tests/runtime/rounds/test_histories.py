@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.testing.rounds.history import History
+from tests.runtime.rounds.history import History
 from trio_gossip.services._hints.service import Hints
 from trio_gossip.services._topics import publisher
 from trio_gossip.services._topics.subscriber import FeedChannel

@@ -6,7 +6,7 @@ import gc
 import pytest
 import trio
 
-from tests.testing.test_topics import counters, read
+from tests.runtime.topics.reading import counters, read
 from trio_gossip import Gap, LocalProtocolError
 from trio_gossip._runtime import driver
 from trio_gossip._runtime.topics.flush import STALLED_SECONDS

@@ -6,29 +6,12 @@ from contextlib import suppress
 import pytest
 import trio
 
+from tests.runtime.topics.reading import break_streams, counters, read
 from trio_gossip import Gap, LocalProtocolError, MemberJoined, TopicMessage
 from trio_gossip._model.failures import RefusalReason
 from trio_gossip.codec import NativeCodec
 from trio_gossip.codec.messages import Refusal
 from trio_gossip.services._topics import log, publisher, wire
-
-
-async def read(messages, seconds=2.0):
-    """Return the payloads and gaps that arrive within ``seconds``."""
-    found = []
-    with trio.move_on_after(seconds):
-        async for item in messages:
-            found.append(item if isinstance(item, Gap) else item.payload)
-    return found
-
-
-def break_streams(cluster):
-    for reader in cluster._driver.topics.load().publisher.readers.values():
-        reader.close()
-
-
-def counters(cluster):
-    return cluster.statistics().engine.counters
 
 
 async def test_a_subscriber_gets_only_messages_published_after_it_subscribed(
