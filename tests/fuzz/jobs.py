@@ -44,7 +44,7 @@ def _with_entries(world, source, chunk):
         (names[job % len(names)], Row(flags, token, Period(token & 0x0F, job << 56)))
         for job, flags, token in zip(chunk[::3], chunk[1::3], chunk[2::3], strict=False)
     ]
-    head = world.boards["me"].tables.peers[source].head + 1
+    head = world.boards["me"].tables.peers[source].replica.head + 1
     fence = TOKEN_MAX if len(chunk) % 3 else 255
     records = {name: _record(row) for name, row in entries if row.token & 0x10}
     changes = {"rows": entries, "records": records, "keeps_records": bool(records)}

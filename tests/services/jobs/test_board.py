@@ -142,7 +142,7 @@ def test_a_suspect_is_not_awaited_if_half_of_the_members_have_the_record(
     world, board, job = announced(*members)
     for name in silent:
         world.members[name] = attrs.evolve(world.members[name], state=MemberState.SUSPECT)
-        board.tables.peers[name].asked_at = world.now
+        board.tables.peers[name].link.asked_at = world.now
     world.show("a", members)
     world.exchange(without=silent)
     assert job.recorded, "the suspicion may date from before a pause of the runner"
@@ -153,13 +153,13 @@ def test_a_suspect_is_not_awaited_if_half_of_the_members_have_the_record(
 
 def test_a_member_that_gets_no_response_stops_offering_until_it_gets_one():
     world, board, job = announced("a", "b")
-    board.tables.peers["b"].asked_at = world.now
+    board.tables.peers["b"].link.asked_at = world.now
     board.decide(world.now + 3)
     assert job.is_revoked
     board.release(job)
     board.decide(world.now + 3)
     assert not job.offered
-    board.tables.peers["b"].asked_at = float("inf")
+    board.tables.peers["b"].link.asked_at = float("inf")
     world.exchange()
     assert job.is_running
 

@@ -96,7 +96,7 @@ def test_a_peer_that_reports_a_stranger_is_no_objector_while_no_claim_waits():
     world.call(PLAIN, "a")
     world.pose("b", CLAIMING, 1)
     world.exchange()
-    assert world["a"].tables.peers["c"].rivals
+    assert world["a"].tables.peers["c"].receipt.rivals
     assert not world["a"].objectors()
 
 

@@ -152,7 +152,7 @@ def test_a_runner_without_responses_is_revoked_only_if_it_holds_up_a_shared_job(
     world.pose("b", flags)
     job = world.call(PERIODIC, "a")
     world["a"].write(job, NEWS, is_awaited=is_awaited)
-    world["a"].tables.peers["b"].asked_at = world.now
+    world["a"].tables.peers["b"].link.asked_at = world.now
     world["a"].decide(world.now + MUTE_SECONDS)
     assert job.is_revoked is is_revoked
 
@@ -164,7 +164,7 @@ def test_a_runner_behind_relays_passes_the_job_on_if_another_member_offers_it(fl
     world = Ranked("ab")
     world.pose("b", flags)
     job = world.call(PLAIN, "a")
-    world["a"].tables.peers["b"].is_relayed = True
+    world["a"].tables.peers["b"].link.is_relayed = True
     world.exchange()
     assert job.phase is phase
 
@@ -174,7 +174,7 @@ def test_a_runner_behind_relays_does_not_pass_on_a_job_that_has_returned():
     job = world.call(PLAIN, "a")
     world.call(PLAIN, "b")
     world["a"].withdraw(job, is_done=True)
-    world["a"].tables.peers["b"].is_relayed = True
+    world["a"].tables.peers["b"].link.is_relayed = True
     world.exchange()
     world["a"].release(job)
     world.exchange()

@@ -7,16 +7,16 @@ import pytest
 from tests.services.jobs.ranked import LEASED, PLAIN, SUSPECT, TAGGED, WORKER, Ranked
 from trio_gossip.services._jobs.board import START_SECONDS
 from trio_gossip.services._jobs.job import JobSpec
-from trio_gossip.services._jobs.tables import Peer
+from trio_gossip.services._jobs.tables import Peer, Receipt, Replica
 
 
 def spy(target, method):
     return mock.patch.object(target, method, wraps=getattr(target, method))
 
 
-def unreadable(field):
+def unreadable(part, field):
     """Fail the test if a field of any peer is read."""
-    return mock.patch.object(Peer, field, property(lambda _: pytest.fail(f"{field} was read")))
+    return mock.patch.object(part, field, property(lambda _: pytest.fail(f"{field} was read")))
 
 
 def evaluated(board, now):
@@ -29,7 +29,7 @@ def evaluated(board, now):
 def test_an_idle_board_looks_at_no_acknowledgement_and_no_timer():
     world = Ranked("abc")
     world.call(LEASED, "a")
-    with unreadable("seen"), mock.patch.object(world["a"], "_timers") as timers:
+    with unreadable(Receipt, "seen"), mock.patch.object(world["a"], "_timers") as timers:
         world["a"].decide(world.now)
     assert not timers.mock_calls
 
@@ -41,7 +41,7 @@ def test_peers_are_not_indexed_unless_one_reports_a_rival():
     for _ in range(2):
         board.decide(world.now)
         world.talk(*"abc")
-    with unreadable("id"):
+    with unreadable(Peer, "id"):
         board.decide(world.now + board.lease)
         assert job in board.contested
         assert not board.objectors()
@@ -124,5 +124,5 @@ def test_a_limited_decision_leaves_standbys_to_the_next_but_no_runner():
 def test_a_message_looks_only_at_the_claims_that_have_a_rival():
     world = Ranked("abc")
     world.call(PLAIN, "a")
-    with unreadable("claims"):
+    with unreadable(Replica, "claims"):
         world.message("b", "a")

@@ -35,7 +35,7 @@ def test_members_that_start_together_use_no_relay_on_a_healthy_network():
         for process in world.processes.values():
             peers += process.program.board.tables.peers.values()
     assert len(peers) >= 100
-    assert not any(peer.is_relayed for peer in peers)
+    assert not any(peer.link.is_relayed for peer in peers)
 
 
 @pytest.mark.parametrize(("seed", "seconds"), [(0, 5), (4, 20), (8, 100)])

@@ -209,7 +209,7 @@ class JobCommands:
         with trio.move_on_after(SPREAD_SECONDS):
             if jobs.save is not None:
                 await jobs.save()
-            while any(name in peer.owed for peer in board.tables.peers.values()):
+            while any(name in peer.outbox.owed for peer in board.tables.peers.values()):
                 await trio.sleep(_RETRY_SECONDS)
                 await self._host.check_running()
 

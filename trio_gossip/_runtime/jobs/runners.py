@@ -300,6 +300,9 @@ class Runners(JobCalls, Feature):
         periodic = [key for name, key in self._precious.items() if records[name].mark.serial]
         # A peer that has only just turned up is owed all records, and has received none of them.
         peers = self.board.tables.peers.values()
-        has_heir = any(peer.keeps_records and (peer.acked or not peer.owed) for peer in peers)
+        has_heir = any(
+            peer.session.keeps_records and (peer.outbox.acked or not peer.outbox.owed)
+            for peer in peers
+        )
         if (done or periodic) and not has_heir:
             self.reports.last_copy(done, periodic)

@@ -100,7 +100,7 @@ class Quorum:
         voters = self._find(job.spec.voters)
         majority = int(job.spec.majority_of) // 2 + 1  # the program may have passed a float
         needed = majority - voters.own_vote
-        times = [peer.echo for peer in voters.peers if peer.seen >= version]
+        times = [peer.receipt.echo for peer in voters.peers if peer.receipt.seen >= version]
         # A legacy peer cannot respond, so its vote counts for as long as it is alive.
         times += [math.inf for peer in voters.peers if peer.is_legacy and _is_alive(peer)]
         if len(times) < needed:
@@ -116,11 +116,13 @@ class Quorum:
         tables = self._tables
         peers = [peer for peer in tables.peers.values() if not peer.is_legacy]
         half = len(peers) // 2  # with the local member, that is at least half of all
-        seen_by_half = sorted(peer.seen for peer in peers)[-half] if half else tables.head
+        seen_by_half = sorted(peer.receipt.seen for peer in peers)[-half] if half else tables.head
         # Even a suspect is awaited until it has been silent for a while.
-        awaited = [peer for peer in peers if now < peer.asked_at + SILENT_SECONDS]
-        seen_by_awaited = min((peer.seen for peer in awaited), default=tables.head)
-        seen_by_alive = min((peer.seen for peer in peers if _is_alive(peer)), default=tables.head)
+        awaited = [peer for peer in peers if now < peer.link.asked_at + SILENT_SECONDS]
+        seen_by_awaited = min((peer.receipt.seen for peer in awaited), default=tables.head)
+        seen_by_alive = min(
+            (peer.receipt.seen for peer in peers if _is_alive(peer)), default=tables.head
+        )
 
         def is_acknowledged(job: Job) -> bool:
             version = job.recorded
@@ -135,7 +137,9 @@ class Quorum:
             holders = tables.by_job.get(job.name, ())
             if self._is_isolated and not holders:  # this member still sees the others as alive
                 return True
-            return version <= seen_by_alive and all(version <= peer.seen for peer in holders)
+            return version <= seen_by_alive and all(
+                version <= peer.receipt.seen for peer in holders
+            )
 
         return [job for job in jobs if is_acknowledged(job)]
 
@@ -144,8 +148,8 @@ class Quorum:
         peers = [
             peer for peer in self._tables.peers.values() if _is_alive(peer) and not peer.is_legacy
         ]
-        silent = sum(now >= peer.asked_at + MUTE_SECONDS for peer in peers)
-        relayed = sum(peer.is_relayed for peer in peers)
+        silent = sum(now >= peer.link.asked_at + MUTE_SECONDS for peer in peers)
+        relayed = sum(peer.link.is_relayed for peer in peers)
         return Reach(is_mute=2 * silent > len(peers), is_remote=2 * relayed > len(peers))
 
 

@@ -81,62 +81,166 @@ class _Change(NamedTuple):
     has_record: bool
 
 
-@attrs.define(eq=False)
-class Peer:
-    """The replication state for one process of another member.
+@attrs.define
+class Session:
+    """The two numbers under which versions are valid, and what the peer's release understands.
 
     Attributes:
-        session: Our session number for this peer.
-        its_session: The peer's session number for us, or 0 until it has sent a message.
-        is_legacy: Whether the peer runs a release without this service.
+        ours: Our session number for the peer.
+        theirs: The peer's session number for us, or 0 until it has sent a message.
         keeps_records: Whether its release has records. This is assumed until it sends a message.
         keeps_details: Whether its records have all fields.
+    """
+
+    ours: int
+    theirs: int = 0
+    keeps_records: bool = True
+    keeps_details: bool = True
+
+    def adopt(self, message: Message) -> None:
+        """Take over the new session that the peer has started with a message."""
+        self.theirs = message.session
+        self.keeps_records = message.keeps_records
+        self.keeps_details = message.keeps_details
+
+    def includes(self, message: Message) -> bool:
+        """Return whether a message was sent in this session."""
+        return message.session == self.theirs and message.your_session == self.ours
+
+
+@attrs.define
+class Replica:
+    """Our copy of a peer's table. The versions are those of the peer's table.
+
+    Attributes:
         had_rows: Whether the peer had jobs when it was last removed. It may not know that we
             dropped them.
+        rows: The peer's entries.
         claims: The names of the jobs that the peer claims.
-        received: The version up to which we have the peer's entries.
         head: The latest version of the peer's table.
+        received: The version up to which we have the peer's entries.
         complete: The last version at which we had all of the peer's entries.
+        stamp: The peer's clock reading in the last message that left the copy complete. We echo it.
+        heard_at: The time at which that message arrived.
+    """
+
+    had_rows: bool
+    rows: dict[bytes, Row] = attrs.Factory(dict[bytes, Row])
+    claims: dict[bytes, None] = attrs.Factory(dict[bytes, None])
+    head: int = 0
+    received: int = 0
+    complete: int = 0
+    stamp: int = 0
+    heard_at: float = -math.inf
+
+    def note_complete(self, stamp: int, now: float) -> None:
+        """Note that the copy has all that the peer had written when its clock read ``stamp``."""
+        self.complete = self.head
+        self.stamp = stamp
+        self.heard_at = now
+
+    def restart(self) -> None:
+        """Expect the whole table again. The old entries stay until it arrives."""
+        self.head = 0
+        self.received = 0
+        self.complete = 0
+        self.stamp = 0
+
+
+@attrs.define
+class Outbox:
+    """What a peer has yet to get from us. The versions are those of the local table.
+
+    Attributes:
         acked: The version up to which the peer has our entries.
         sent: The version that our last request asked it to acknowledge.
+        owed: The version at which each record was queued for the peer, oldest first.
+        wanted: The version of the last record that was queued for it.
+    """
+
+    acked: int = 0
+    sent: int = 0
+    owed: dict[bytes, int] = attrs.Factory(dict[bytes, int])
+    wanted: int = 0
+
+    def queue(self, name: bytes, version: int) -> None:
+        """Queue a job's record under a new version."""
+        self.owed.pop(name, None)  # the record moves to the end, to keep the order of versions
+        self.owed[name] = version
+        self.wanted = version
+
+    def acknowledge(self, version: int) -> None:
+        """Note that the peer has the entries and records up to a version."""
+        if version > self.acked:
+            self.acked = version
+            for name in list(takewhile(lambda name: self.owed[name] <= version, self.owed)):
+                del self.owed[name]
+
+    def restart(self) -> None:
+        """Send all entries again, and none of the queued records."""
+        self.acked = 0
+        self.owed.clear()
+
+
+@attrs.define
+class Receipt:
+    """What a peer confirmed in the messages that left our copy of its table complete.
+
+    Claims and leases rely on this, and not on ``Outbox.acked``, which any message can raise.
+
+    Attributes:
         seen: The latest version of our table that the peer had fully received when it sent the
             state that we hold. Our copy of its table is therefore at least that recent.
         rivals: The rival claimants that the peer reported with ``seen``.
-        stamp: The peer's latest clock reading, which we echo.
         echo: Our latest clock reading that the peer has echoed.
-        heard_at: The time of the last message that left our copy of its table complete.
-        owed: The version at which each record was queued for the peer, oldest first.
-        wanted: The version of the last record that was queued for it.
-        asked_at: The time of the first request that it has not responded to.
+    """
+
+    seen: int = 0
+    rivals: list[bytes] = attrs.Factory(list[bytes])
+    echo: float = -math.inf
+
+    def update(self, message: Message, now: float) -> None:
+        """Take over what a message confirms."""
+        if message.complete >= self.seen:  # the rivals can change while the version stays
+            self.seen = message.complete
+            self.rivals = message.rivals
+            # An echo from the future must not extend a lease.
+            self.echo = max(self.echo, min(message.echo / 1e6, now))
+
+
+@attrs.define
+class Link:
+    """How well our requests reach a peer. The service writes this, and the board reads it.
+
+    Attributes:
+        asked_at: The time of the first request that the peer has not responded to.
         is_relayed: Whether it has lately had to respond through another member.
+    """
+
+    asked_at: float = math.inf
+    is_relayed: bool = False
+
+
+@attrs.define(eq=False)
+class Peer:
+    """One process of another member, and the state of the replication with it.
+
+    Attributes:
+        numbers: The hashes of its name, from which its rank for each job follows.
+        id: The identifier by which members report it as a rival.
+        is_legacy: Whether the peer runs a release without this service.
         leased_until: Set once the peer is removed. Its leased claims are honoured until this time.
     """
 
     member: Member
-    session: int
     numbers: Numbers
     id: bytes
     is_legacy: bool
-    had_rows: bool
-    rows: dict[bytes, Row] = attrs.Factory(dict[bytes, Row])
-    claims: dict[bytes, None] = attrs.Factory(dict[bytes, None])
-    keeps_records: bool = True
-    keeps_details: bool = True
-    its_session: int = 0
-    received: int = 0
-    head: int = 0
-    complete: int = 0
-    acked: int = 0
-    sent: int = 0
-    seen: int = 0
-    rivals: list[bytes] = attrs.Factory(list[bytes])
-    stamp: int = 0
-    echo: float = -math.inf
-    heard_at: float = -math.inf
-    owed: dict[bytes, int] = attrs.Factory(dict[bytes, int])
-    wanted: int = 0
-    asked_at: float = math.inf
-    is_relayed: bool = False
+    session: Session
+    replica: Replica
+    outbox: Outbox = attrs.Factory(Outbox)
+    receipt: Receipt = attrs.Factory(Receipt)
+    link: Link = attrs.Factory(Link)
     leased_until: float | None = None
 
 
@@ -219,7 +323,7 @@ class Tables:
         A success or a schedule keeps work from being repeated, so every member sends those. Any
         other record is left to the job's runner, if a third member runs the job.
         """
-        if not peer.keeps_records:
+        if not peer.session.keeps_records:
             return []
         return [
             name
@@ -230,26 +334,30 @@ class Tables:
     def _is_sent_by_runner(self, name: bytes, receiver: Peer) -> bool:
         """Return whether a third member runs a job, and so sends its record to the receiver."""
         return any(
-            peer is not receiver and peer.keeps_records and row.flags & RUNS
+            peer is not receiver and peer.session.keeps_records and row.flags & RUNS
             for peer, row in self.claimants.get(name, {}).items()
         )
 
     def bequeath(self) -> None:
         """Send the newest peers the records that no other member has a reason to spread."""
         names = [name for name in self._records.held if name not in self.by_job]
-        peers = [peer for peer in self.peers.values() if peer.keeps_records and not peer.is_legacy]
+        peers = [
+            peer
+            for peer in self.peers.values()
+            if peer.session.keeps_records and not peer.is_legacy
+        ]
         for peer in peers[-HEIRS:]:
             self._owe(peer, names)
 
     def unsent(self) -> list[int]:
         """Return the number of records that each alive peer has yet to acknowledge."""
         peers = (peer for peer in self.peers.values() if not peer.is_legacy)
-        return [len(peer.owed) for peer in peers if peer.member.state is MemberState.ALIVE]
+        return [len(peer.outbox.owed) for peer in peers if peer.member.state is MemberState.ALIVE]
 
     def collect_tombstones(self) -> None:
         """Forget deletions that all peers have acknowledged."""
         if self._deleted:
-            acks = (peer.acked for peer in self.peers.values() if not peer.is_legacy)
+            acks = (peer.outbox.acked for peer in self.peers.values() if not peer.is_legacy)
             acked = min(acks, default=self.head)
             for name in list(takewhile(lambda name: self._deleted[name] <= acked, self._deleted)):
                 del self._deleted[name], self.own[name]
@@ -260,11 +368,11 @@ class Tables:
         self._last_session = max(self._last_session + 1, wall_us)
         peer = Peer(
             member,
-            self._last_session,
             numbers(member.name),
             member_id(member),
             is_legacy=not has_jobs_service(member),
-            had_rows=member.name in self._dropped,
+            session=Session(self._last_session),
+            replica=Replica(had_rows=member.name in self._dropped),
         )
         self.peers[member.name] = peer
         self._dropped.pop(member.name, None)
@@ -274,14 +382,15 @@ class Tables:
         """Drop a peer's entries, but keep its leased claims until ``leased_until``."""
         del self.peers[peer.member.name]
         peer.leased_until = leased_until
-        peer.owed.clear()
-        for name in peer.claims:  # it may have started without our hearing of it
-            self._note_token(name, peer.rows[name].token)
-        if peer.rows:
+        peer.outbox.owed.clear()
+        for name in peer.replica.claims:  # it may have started without our hearing of it
+            self._note_token(name, peer.replica.rows[name].token)
+        if peer.replica.rows:
             self._dropped.put(peer.member.name, None, DROPPED_MAX)
         leased = CLAIMS | LEASED
-        self._drop(peer, [name for name, row in peer.rows.items() if row.flags & leased != leased])
-        if peer.rows:
+        rows = peer.replica.rows
+        self._drop(peer, [name for name, row in rows.items() if row.flags & leased != leased])
+        if peer.replica.rows:
             self.lingering.append(peer)
 
     def expire(self, now: float) -> float:
@@ -290,7 +399,7 @@ class Tables:
         for peer in list(self.lingering):
             assert peer.leased_until is not None, "it was removed"
             if peer.leased_until <= now:
-                self._drop(peer, list(peer.rows))
+                self._drop(peer, list(peer.replica.rows))
                 self.lingering.remove(peer)
             else:
                 soonest = min(soonest, peer.leased_until)
@@ -307,7 +416,7 @@ class Tables:
         is_waiting_claim = row.flags & CLAIMS and not row.flags & RUNS
         if row.token and not is_waiting_claim:
             self._note_token(name, row.token)
-        if row.flags and not peer.keeps_records:
+        if row.flags and not peer.session.keeps_records:
             self._exchange_periods(peer, name, row)
         self._records.review(name)
         self._changed(name, row)
@@ -315,16 +424,16 @@ class Tables:
     def _index(self, peer: Peer, name: bytes, row: Row) -> None:
         """Store a peer's entry in each index to which it belongs, and remove it from the others."""
         if row.flags:
-            peer.rows[name] = row
+            peer.replica.rows[name] = row
             self.by_job.setdefault(name, {})[peer] = row
-        elif name in peer.rows:  # an entry without flags is a deletion
-            del peer.rows[name]
+        elif name in peer.replica.rows:  # an entry without flags is a deletion
+            del peer.replica.rows[name]
             _discard(self.by_job, name, peer)
         if row.flags & CLAIMS:
-            peer.claims[name] = None
+            peer.replica.claims[name] = None
             self.claimants.setdefault(name, {})[peer] = row
-        elif name in peer.claims:
-            del peer.claims[name]
+        elif name in peer.replica.claims:
+            del peer.replica.claims[name]
             _discard(self.claimants, name, peer)
         if len(self.claimants.get(name, ())) > 1:
             self._disputed[name] = None
@@ -372,7 +481,7 @@ class Tables:
         rivals = {  # the other claimants of the jobs that the peer claims
             other.id: None
             for name in self._disputed
-            if name in peer.claims
+            if name in peer.replica.claims
             for other in self.claimants[name]
             if other is not peer
         }
@@ -382,36 +491,40 @@ class Tables:
             is_request=is_request,
             is_settled=is_settled,
             life=me.life,
-            session=peer.session,
-            your_session=peer.its_session,
-            base=peer.acked,
-            upto=peer.acked,
+            session=peer.session.ours,
+            your_session=peer.session.theirs,
+            base=peer.outbox.acked,
+            upto=peer.outbox.acked,
             head=self.head,
-            received=peer.received,
-            complete=peer.complete,
+            received=peer.replica.received,
+            complete=peer.replica.complete,
             stamp=int(now * 1e6) % 2**64,
-            echo=peer.stamp,
+            echo=peer.replica.stamp,
             fence=self.fence,
             rivals=list(rivals)[:RIVALS_MAX],
             rows=[],
         )
-        if peer.its_session and peer.acked < self.head:  # without its session, it would ignore them
+        # Without its session, the peer would ignore the changes.
+        if peer.session.theirs and peer.outbox.acked < self.head:
             self._fill(message, peer, room - len(encode(message)))
         if is_request:
-            peer.sent = max(self.urgent, peer.wanted)
+            peer.outbox.sent = max(self.urgent, peer.outbox.wanted)
         return encode(message)
 
     def _fill(self, message: Message, peer: Peer, room: int) -> None:
         """Add the changes that fit. A record follows the current entry of its job."""
         rows: dict[bytes, Row] = {}
-        owed = (_Change(version, name, peer.keeps_records) for name, version in peer.owed.items())
-        for version, name, has_record in merge(self._changes_after(peer.acked), owed):
+        owed = (
+            _Change(version, name, peer.session.keeps_records)
+            for name, version in peer.outbox.owed.items()
+        )
+        for version, name, has_record in merge(self._changes_after(peer.outbox.acked), owed):
             row = self._outgoing(name)
             if name not in rows:  # a job may have both a changed entry and an owed record
                 room -= row_size(name, row)
             record = self._records.held.get(name) if has_record else None
             if record is not None:
-                if not peer.keeps_details:
+                if not peer.session.keeps_details:
                     record = without_details(record)
                 room -= record_size(record)
             if room < 0:
@@ -427,8 +540,8 @@ class Tables:
     def backlog(self, peer: Peer, most: int) -> int:
         """Return the number of changes that a peer lacks. The count may stop at ``most``."""
         newest = islice(reversed(self.own.values()), most)
-        lacking = takewhile(lambda entry: entry.version > peer.acked, newest)
-        return len(peer.owed) + sum(1 for _ in lacking)
+        lacking = takewhile(lambda entry: entry.version > peer.outbox.acked, newest)
+        return len(peer.outbox.owed) + sum(1 for _ in lacking)
 
     def _changes_after(self, version: int) -> Iterable[_Change]:
         """Return the changes of local entries after a version, oldest first."""
@@ -442,59 +555,50 @@ class Tables:
     def receive(self, peer: Peer, message: Message, now: float) -> None:
         """Apply a message. Messages may be delayed, duplicated or reordered."""
         self._update_sessions(peer, message)
-        if message.session != peer.its_session or message.your_session != peer.session:
+        if not peer.session.includes(message):
             return  # its versions refer to state that one side has dropped
         if max(message.received, message.complete) > self.head:
             return  # it acknowledges a version that our table has never had
         self.fence = max(self.fence, message.fence)
-        if message.received > peer.acked:
-            peer.acked = message.received
-            for name in list(takewhile(lambda name: peer.owed[name] <= peer.acked, peer.owed)):
-                del peer.owed[name]
+        peer.outbox.acknowledge(message.received)
 
+        replica = peer.replica
         # A message that was overtaken must not bring back an older stamp or list of rivals.
-        is_latest = message.head >= peer.head and message.stamp >= peer.stamp
-        peer.head = max(peer.head, message.head)
+        is_latest = message.head >= replica.head and message.stamp >= replica.stamp
+        replica.head = max(replica.head, message.head)
         # The changes apply only if they leave no gap after those that we have, and add to them.
-        if message.base <= peer.received < message.upto:
+        if message.base <= replica.received < message.upto:
             if not self._apply_rows(peer, message):
                 return  # entries that were not stored must not be acknowledged
             self._apply_records(peer, message)
-            peer.received = message.upto
+            replica.received = message.upto
 
         # A claim is safe only if its acknowledgement comes with everything that the peer had
         # written by then. So the acknowledgement counts only when our copy is complete.
-        if is_latest and peer.received == peer.head:
-            peer.complete = peer.head
-            peer.stamp = message.stamp
-            peer.heard_at = now
-            if message.complete >= peer.seen:  # the rivals can change while the version stays
-                peer.seen = message.complete
-                peer.rivals = message.rivals
-                # An echo from the future must not extend a lease.
-                peer.echo = max(peer.echo, min(message.echo / 1e6, now))
+        if is_latest and replica.received == replica.head:
+            replica.note_complete(message.stamp, now)
+            peer.receipt.update(message, now)
 
     def _update_sessions(self, peer: Peer, message: Message) -> None:
         """Restart the replication if a message shows that either side needs a new session."""
-        if message.session > peer.its_session:  # the peer has dropped its state for us
-            peer.its_session = message.session
-            peer.keeps_records = message.keeps_records
-            peer.keeps_details = message.keeps_details
+        if message.session > peer.session.theirs:  # the peer has dropped its state for us
+            peer.session.adopt(message)
             self._restart(peer)
-        if peer.session < message.your_session < TOKEN_MAX:
+        if peer.session.ours < message.your_session < TOKEN_MAX:
             # An earlier process with our name had a clock that was ahead. The peer would ignore us
             # until our number exceeds that process's. The bound keeps the new number encodable.
             self._last_session = max(self._last_session, message.your_session) + 1
-            peer.session = self._last_session
+            peer.session.ours = self._last_session
             self._restart(peer)
 
     def _apply_rows(self, peer: Peer, message: Message) -> bool:
         """Apply a message's entries. Return False if the peer has more than ``ROWS_MAX``."""
-        if not peer.received:  # a new session sends the whole table, which replaces our old copy
-            self._drop(peer, list(peer.rows))
+        # A new session sends the whole table, which replaces our old copy.
+        if not peer.replica.received:
+            self._drop(peer, list(peer.replica.rows))
         for name, row in message.rows:
-            is_new = row.flags and name not in peer.rows
-            if is_new and len(peer.rows) >= ROWS_MAX:
+            is_new = row.flags and name not in peer.replica.rows
+            if is_new and len(peer.replica.rows) >= ROWS_MAX:
                 return False
             self._set(peer, name, row)
         return True
@@ -503,32 +607,26 @@ class Tables:
         """Merge a message's records, and queue ours for the peer where they know more."""
         for name, record in message.records.items():
             known = self._records.merge(name, record)
-            if not peer.keeps_details:
+            if not peer.session.keeps_details:
                 # Compare with the copy that this peer would have after receiving ours. It cannot
                 # forget a job, so the two of us would otherwise exchange copies for ever.
                 known = without_details(merge_records(record, without_details(known)))
             if known == record:
-                peer.owed.pop(name, None)
+                peer.outbox.owed.pop(name, None)
             else:
                 self._owe(peer, [name])
 
     def _restart(self, peer: Peer) -> None:
         """Replicate from the start in both directions. The peer's old entries stay until then."""
-        peer.received = 0
-        peer.head = 0
-        peer.complete = 0
-        peer.acked = 0
-        peer.seen = 0
-        peer.stamp = 0
-        peer.owed.clear()
+        peer.replica.restart()
+        peer.outbox.restart()
+        peer.receipt.seen = 0
         self._owe(peer, self._for_new_session(peer))
 
 
 def _queue(peer: Peer, name: bytes, version: int) -> None:
     if not peer.is_legacy:
-        peer.owed.pop(name, None)  # the record moves to the end, to keep the order of versions
-        peer.owed[name] = version
-        peer.wanted = version
+        peer.outbox.queue(name, version)
 
 
 def _discard(index: dict[bytes, dict[Peer, Row]], name: bytes, peer: Peer) -> None:
