@@ -201,7 +201,9 @@ class Receipt:
 
     def update(self, message: Message, now: float) -> None:
         """Take over what a message confirms."""
-        if message.complete >= self.seen:  # the rivals can change while the version stays
+        # An overtaken message must not take an acknowledgement back. One with the same version
+        # counts, since the rivals and the echo can change while the version stays.
+        if message.complete >= self.seen:
             self.seen = message.complete
             self.rivals = message.rivals
             # An echo from the future must not extend a lease.
@@ -346,6 +348,7 @@ class Tables:
             for peer in self.peers.values()
             if peer.session.keeps_records and not peer.is_legacy
         ]
+        # A rolling deploy replaces the oldest members first, so the newest keep a record longest.
         for peer in peers[-HEIRS:]:
             self._owe(peer, names)
 
@@ -448,7 +451,9 @@ class Tables:
         """Learn the period of a release without records, or correct it."""
         record = self._records[name]
         period = row.period
-        if period.serial and period.start <= TIME_MAX:  # the wire format does not limit this time
+        # Peers would refuse a record with a time above TIME_MAX, which an entry's period may have.
+        # The test of the serial is a fast path: merging an empty period changes nothing.
+        if period.serial and period.start <= TIME_MAX:
             mark = Mark(period.start, period.serial, origin=period.serial)
             # A runner that has begun an earlier period at a later serial shows that a clock was
             # wrong. That sets the schedule back, as a runner with records would.
@@ -459,7 +464,8 @@ class Tables:
             elif mark.serial >= record.epoch:  # a period from before a set-back would undo it
                 self._records.merge(name, JobRecord(epoch=record.epoch, mark=mark))
         if period < self._outgoing(name).period:
-            self._owe(peer, [name])  # such a peer gets the entry without the record
+            # The peer is behind. It keeps no records, so this sends only our entry with its period.
+            self._owe(peer, [name])
 
     def _outgoing(self, name: bytes) -> Row:
         """Return the local entry of a job as it is sent."""
@@ -468,7 +474,7 @@ class Tables:
             return row
         mark = self._records[name].mark
         is_late_attempt = 0 < mark.due <= mark.at  # the next period had already begun
-        if is_late_attempt and mark.period > 1:  # the serial below must not be 0
+        if is_late_attempt and mark.period > 1:  # a serial of 0 would mean "no period"
             # A release without records keeps the period with the highest serial, so a late attempt
             # would make it forget a later period. It never catches up, so it needs no such attempt.
             return row._replace(period=Period(mark.period - 1, mark.period - 1))
@@ -504,7 +510,8 @@ class Tables:
             rivals=list(rivals)[:RIVALS_MAX],
             rows=[],
         )
-        # Without its session, the peer would ignore the changes.
+        # Without its session, the peer would ignore the changes. The second test is a fast path: a
+        # peer that has acknowledged the head lacks no entry, and is owed no record.
         if peer.session.theirs and peer.outbox.acked < self.head:
             self._fill(message, peer, room - len(encode(message)))
         if is_request:
