@@ -27,6 +27,7 @@ from trio_gossip.testing import AsyncioNetwork, GossipNetwork, Trace
 from trio_gossip.testing.kit import processes
 from trio_gossip.testing.kit.folding import FIRST_OF_SHAPE, LAST_OF_CHAPTER, folded_lines
 from trio_gossip.testing.kit.report import STORY_LINES, failure_report
+from trio_gossip.testing.kit.story import WRITES_CHECKED
 
 SECRET = b"s3cr3t"
 PACKETS = ("send", "deliver", "lose", "dial", "stream")
@@ -153,6 +154,38 @@ async def test_a_write_that_a_peer_has_had_is_not_named_although_it_was_replaced
         b.shared.set("flag", b"new")
         await gossip_network.crash("a")
     assert "dies" not in reported_story(gossip_network)
+
+
+async def test_a_crash_names_nothing_that_no_peer_could_lack(gossip_network):
+    async with gossip_network.clusters("a", "b") as (a, b), gossip_network.cluster("c") as stranger:
+        stranger.shared.set("of another cluster", b"1")
+        await gossip_network.crash("c")
+        a.shared.set("same", b"1")
+        await gossip_network.run_for(1)
+        gossip_network.isolate("a")
+        a.shared.set("same", b"1")
+        a.shared.set("own", b"1")
+        a.shared.delete("own")
+        await gossip_network.crash("a")
+        b.shared.set("of the last member", b"1")
+        await gossip_network.crash("b")
+    assert "dies" not in reported_story(gossip_network)
+
+
+async def test_a_members_own_state_is_not_taken_for_a_write_that_could_be_lost(gossip_network):
+    async with gossip_network.clusters("a", "b") as (a, _):
+        gossip_network.isolate("a")
+        a.shared.set("flag", b"1")
+        for number in range(WRITES_CHECKED):
+            a.state.set(f"own/{number}", b"")
+        await gossip_network.crash("a")
+    assert story(gossip_network, "write")[-1].endswith("its change of the shared key 'flag'")
+
+
+async def test_a_job_without_a_token_is_told(gossip_network):
+    async with gossip_network.clusters("a", wire="serf") as (a,):
+        await a.run_while_owner("mail", trio.sleep, 1)
+    assert story(gossip_network, "job") == ["a starts 'mail'", "a finishes 'mail'"]
 
 
 async def test_a_crash_says_that_a_store_may_have_the_write(gossip_network):

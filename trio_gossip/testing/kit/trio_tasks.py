@@ -99,7 +99,8 @@ async def _stop_while_shut(gate: Gate) -> None:
     """Make the current task and its nurseries stop while a gate is shut, also if it is shut now."""
     task = trio.lowlevel.current_task()
     trio.lowlevel.add_instrument(_TREE_PAUSER)
-    if getattr(task.coro, "tree", None) != (gate, task):  # a job that has raised is offered again
+    # A job that has raised is offered again. A second wrapper would only make each step slower.
+    if getattr(task.coro, "tree", None) != (gate, task):
         task.coro = cast("Any", _PausableTree(task, gate, task))
     if gate.is_shut:
         await trio.lowlevel.checkpoint()
