@@ -41,7 +41,8 @@ def _matches(patterns: str, folders) -> list[Path]:
 AREAS = {
     "expiring": Area(
         "services/_expiring _runtime/expiring _api/expiring.py _api/blocking/expiring.py",
-        "services/expiring runtime/expiring api/test_expiring*.py api/blocking/test_shared_data.py",
+        "services/expiring runtime/expiring api/test_expiring*.py api/blocking/test_shared_data.py"
+        " api/blocking/test_expiring*.py",
     ),
     "state": Area(
         "services/_state _runtime/state _api/state.py",

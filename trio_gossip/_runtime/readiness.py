@@ -30,7 +30,11 @@ _BUT_RUNS: Final = ", except scheduled and once-only runs that are in progress"
 
 
 class Hold(Enum):
-    """A reason why a member is not ready. If several apply, the first is reported."""
+    """A reason why a member is not ready. If several apply, the first is reported.
+
+    The order decides only that report. ``JOINING`` comes before the holds for missing data, because
+    the join may lift them: a peer's state also makes up for an unread store.
+    """
 
     LEAVING = auto()
     REFUSED = auto()

@@ -452,7 +452,8 @@ class Mesh(Feature):
                 pause = first_pause if sender.is_accepted else min(2 * pause, longest_pause)
                 was_settled = sender.patience.standing is PeerStanding.SETTLED
                 sender = self._new_sender(member.name)
-                if was_settled:  # a wait for this peer has just begun, and needs its timer
+                # A wait for this peer has just begun, and needs its timer. An earlier one has it.
+                if was_settled:
                     self._sleep.cancel()
                 await trio.sleep(pause)
 

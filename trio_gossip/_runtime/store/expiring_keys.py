@@ -24,7 +24,8 @@ def add_expiring_keys(mesh: Mesh, keeper: Keeper) -> None:
         now_ms = mesh.wall_ms()
         # Rows whose time is over are loaded too, because dropping them removes them from the file.
         rejected = replica.merge_untrusted((row for _, row in rows), now_ms, is_saved=True)
-        # They must not keep other rows out, because the file offers each row only once.
+        # They must not keep other rows out, because the file offers each row only once. If
+        # all rows fit, the mesh drops those in its own steps.
         while rejected and replica.due_ms <= now_ms:
             replica.collect(now_ms)
             rejected = replica.merge_untrusted(rejected, now_ms, is_saved=True)

@@ -134,7 +134,7 @@ class Backlog:
                 self._notes = {}
             # A removal that is queued beside a write of its key is the earlier of the two. In a
             # later transaction, it could remove what that write has saved.
-            if self._removals:
+            if self._removals:  # without any, the loop would find nothing
                 for slot, _ in writes:
                     if slot in self._removals:
                         removals.append((slot, self._removals.pop(slot)))

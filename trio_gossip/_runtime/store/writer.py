@@ -90,6 +90,8 @@ class Writer:
             pause = self._fail(error)
         else:
             self._locked_steps = 0
+            # A file that has to be read first takes no batch, so a short pause would only poll.
+            # The member wakes the writer after each page, and when it has accepted the file.
             pause = _YIELD_SECONDS if self._has_more and self._file.is_checked else SAVE_SECONDS
         self._read_in -= pause
         self.steps += 1

@@ -280,7 +280,10 @@ class Replica:
             self._account(slot, shown, 0, len(row) - len(held))
 
         heappush(self._timers, (due_ms, slot))
-        if len(self._timers) > 2 * len(self.rows) + 64:  # replaced rows leave their timers behind
+        # Replaced rows leave their timers behind, which take memory and use up the steps of
+        # `collect`. A rebuild keeps the next stage of each row, so the numbers are tuning: the
+        # factor spreads its cost over as many writes as there are rows, and 64 spares small maps.
+        if len(self._timers) > 2 * len(self.rows) + 64:
             self._rebuild_timers()
 
     def _rebuild_timers(self) -> None:

@@ -1,0 +1,75 @@
+"""The holds of one member, and the addresses that its quorum takes for its own host."""
+
+import pytest
+import trio
+
+from tests.runtime.feature_host import FeatureHost
+from trio_gossip._runtime.quorum import Quorum
+from trio_gossip._runtime.readiness import Hold
+
+LEASE = 3.0
+
+
+@pytest.mark.parametrize(
+    ("own", "listed", "is_ready"),
+    [
+        ("10.0.0.1", "127.0.1.1", True),
+        ("10.0.0.1", "10.0.0.2", False),
+        ("127.0.0.1", "127.0.1.1", False),
+    ],
+)
+async def test_a_member_votes_for_a_loopback_address_only_if_it_runs_elsewhere(
+    nursery, autojump_clock, own, listed, is_ready
+):
+    me = FeatureHost(nursery, own, quorum=[listed])
+    nursery.start_soon(Quorum(me, me.readiness, lambda witnesses: None).run)
+    await trio.sleep(2 * LEASE)
+    assert me.readiness.is_ready == is_ready
+
+
+async def test_a_member_catches_up_once_for_a_lease_and_before_it_serves(nursery, autojump_clock):
+    me = FeatureHost(nursery, "10.0.0.1", quorum=["10.0.0.1"])
+    was_ready = []
+    quorum = Quorum(me, me.readiness, lambda witnesses: was_ready.append(me.readiness.is_ready))
+    nursery.start_soon(quorum.run)
+    await trio.sleep(3 * LEASE)
+    assert was_ready == [False]
+
+
+async def test_a_lease_does_not_make_a_member_ready_that_is_still_catching_up(
+    nursery, autojump_clock
+):
+    me = FeatureHost(nursery, "10.0.0.1", quorum=["10.0.0.1"])
+    quorum = Quorum(me, me.readiness, lambda witnesses: me.readiness.set(Hold.STATE, "fetching"))
+    nursery.start_soon(quorum.run)
+    await trio.sleep(2 * LEASE)
+    assert (me.readiness.has_lease(), me.readiness.is_ready) == (True, False)
+
+
+async def test_a_member_that_has_stopped_is_not_ready(nursery):
+    me = FeatureHost(nursery)
+    assert me.readiness.is_ready
+    me.stopped = True
+    assert not me.readiness.is_ready
+
+
+@pytest.mark.parametrize(
+    ("hold", "seconds"), [(Hold.JOINING, 0), (Hold.REFUSED, 0), (Hold.STATE, 10)]
+)
+async def test_a_member_is_established_only_since_it_has_its_cluster(
+    nursery, autojump_clock, hold, seconds
+):
+    readiness = FeatureHost(nursery).readiness
+    readiness.set(hold, "held")
+    await trio.sleep(10)
+    readiness.set(hold, None)
+    assert readiness.established_seconds == seconds
+
+
+async def test_an_unread_store_is_blamed_only_once_the_join_has_not_made_up_for_it(nursery):
+    readiness = FeatureHost(nursery).readiness
+    readiness.set(Hold.STORE, "unread")
+    readiness.set(Hold.JOINING, "joining")
+    assert readiness.cause == "joining"
+    readiness.set(Hold.JOINING, None)
+    assert readiness.cause == "unread"
