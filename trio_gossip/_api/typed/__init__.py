@@ -1,1 +1,11 @@
-"""Typed calls, topics and keys: a layer that turns values into the JSON of the bytes methods."""
+"""Typed calls, topics and keys: a layer that turns values into the JSON of the bytes methods.
+
+Values are converted in the program's own task or thread. ``conversion.py`` imports pydantic or
+msgspec (``libraries.py``) when a declaration is made, and ``plain.py`` decides from the schema
+whether a type's values can skip most of the sender's checks. The layers below see only bytes,
+except that they recognize a declared error (``services/_rpc/error_payloads.py``).
+
+``unset.py`` finds a model's unset fields, and ``marks.py`` marks them in white space after its
+JSON. If validation moves or renames them, ``second_reading.py`` finds them again. Whatever shows a
+value to people calls ``without_marks`` of ``_util/white_space.py``.
+"""

@@ -1,1 +1,7 @@
-"""Expiring maps: their records, a replica, and the connections that replicate it."""
+"""Expiring maps: their records, a replica, and the connections that replicate it.
+
+``replica.py`` holds the records as bytes, which any thread reads and writes, and ``room.py`` has
+their limits. ``channels.py`` pushes and compares them with the framing of topics. ``backlog.py``
+keeps the writes that wait for a busy link, ``patience.py`` decides how long to wait for a peer that
+confirms nothing, and ``intake.py`` when a member has caught up.
+"""

@@ -1,1 +1,6 @@
-"""The decisions of the search for a member's cluster. ``_runtime/finding/`` does its I/O."""
+"""The decisions of the search for a member's cluster. ``_runtime/finding/`` does its I/O.
+
+``survey.py`` decides which processes a host has, ``search.py`` which of them to dial, and
+``finding.py`` when to search and whether the member is refused. ``ports.py`` limits the packets,
+and ``silence.py`` picks the seeds to report. ``_model/refusals.py`` says what a refusal means.
+"""

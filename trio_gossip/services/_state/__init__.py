@@ -1,1 +1,9 @@
-"""Replicated key-value state: eventually consistent, and the last writer wins."""
+"""Replicated key-value state: eventually consistent, and the last writer wins.
+
+``docs/state_rules.rst`` has the rules. ``catch_up.py`` decides whether a member lacks the state,
+and ``lineage.py`` warns of old and foreign stores.
+
+``tests/services/state/test_schedules.py`` breaks each rule on purpose. ``test_shared.py`` and
+``test_stored.py`` beside it check shared keys in random histories, and
+``tests/runtime/store/absences.py`` plays the return of old files.
+"""
