@@ -266,7 +266,9 @@ class Pump:
     def _read_nowait(self) -> bool:
         """Read on behalf of the waiting reader task. Return False if that task must take over."""
         channel = self._channel
-        size = self._read_size() if channel.missing else self._read_bytes  # usually saves a call
+        # A fast path: between frames, both sizes are equal. Within a frame, the larger size only
+        # saves reads, since what one read leaves is taken by the next.
+        size = self._read_size() if channel.missing else self._read_bytes
         if channel.unsent_frames > self._unsent_max:
             return False
         try:

@@ -45,7 +45,8 @@ def set_variables(variables: Variables) -> None:
     """Set context variables in the current context, but keep the current call's span."""
     for variable, value in variables:
         variable.set(value)
-    # The variables include the span that was current when the handler was registered.
+    # The variables include the span that was current when the handler was registered. The first
+    # test is a fast path: without a tracer, no call gets a span.
     if TRACING.tracer is not None and (call := _CALL.get()) and call.span is not None:
         call.span.attach()
 

@@ -326,6 +326,8 @@ class Membership:
             return chosen
         # When so much of the table is asked for, random draws would often repeat an entry, and
         # could miss a wanted one. A shuffle misses none, but costs time for every entry.
+        # Both factors of 3 are tuning. They trade time against the chance of finding too few, and
+        # with any others the result holds only wanted entries, and one at least if any exists.
         if size < 3 * count:
             for entry in rng.sample(order, size):
                 if wanted(entry):
