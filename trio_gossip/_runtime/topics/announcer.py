@@ -115,7 +115,8 @@ class Announcer:
         """Repeat the current hints, because their homes may have changed or restarted."""
         self._wanted_until.clear()
         self.has_rounds = bool(self._hints.round_seconds)
-        if self.has_rounds and self._round.is_pausing:  # otherwise no topic waits for a round
+        # Outside the pause of a round no topic waits, so there would be nothing to offer.
+        if self.has_rounds and self._round.is_pausing:
             self._to_new_homes.request()
 
     def _offer_again(self) -> float:

@@ -212,6 +212,8 @@ class Hints(Service):
         offers = self._offers
         wants = self._wants
         length = self.round_seconds
+        # The extra second allows for a round or a renewal that arrives late. Its size is tuning: a
+        # hint that expires too early only leaves its change to the round.
         # An offer is needed until the next round has taken its change to all peers.
         offers.expire(host.now - length - 1.0)
         # A want must outlast its renewal, and the round that shows its member in a room.

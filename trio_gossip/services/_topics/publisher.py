@@ -367,7 +367,9 @@ class Publisher:
         if (reader := self.readers.pop(name, None)) is not None:
             if reader.unsent > wire.UNSENT_BYTES_MAX:
                 self.increment("topic_cut", 1)
-            if self.is_idle:  # the reader must not take this for the end of the process
+            # The reader must not take this for the end of an idle process. Without idleness it
+            # assumes a loss anyway, so a watermark would tell it nothing.
+            if self.is_idle:
                 reader.mark(may_idle=False)
             reader.close()
 
