@@ -201,6 +201,7 @@ class NativeSealer:
         at 1:5, the token at 5:13 and the counter at 13:19.
         """
         # Receiving uses up the counter too: each reply, such as a WELCOME or RESET, takes a number.
+        # Renewing for every packet would only derive the same ciphers again.
         if self._keyring.snapshot is not self._ring or self._counter >= COUNTER_MAX:
             self._renew()
         if len(data) < OVERHEAD or data[0] != DATA:

@@ -1,0 +1,70 @@
+"""How TLS connections are closed, handed over and given up."""
+
+import socket
+import sys
+from types import SimpleNamespace
+
+import pytest
+import trio
+import trio.testing
+
+from tests.transports.eager_stream import EagerStream
+from tests.transports.tls_helpers import at, issued, named, received_payloads
+from trio_gossip_transports._tls import stream as tls_stream
+from trio_gossip_transports._tls.errors import HandshakeError
+from trio_gossip_transports._tls.handshake import perform_handshake
+
+pytestmark = pytest.mark.usefixtures("autojump_clock")
+
+
+@pytest.mark.parametrize(("accepted", "is_reset"), [(False, True), (True, False)])
+async def test_only_a_cancelled_dial_is_reset_to_free_its_port(accepted, is_reset):
+    inner = EagerStream()
+    server, client = named("a")
+    with trio.move_on_after(1):
+        await perform_handshake(inner, server if accepted else client, accepted=accepted)
+    assert (inner.is_closed, inner.was_reset) == (True, is_reset)
+
+
+async def test_a_failed_dial_is_not_reset_so_that_its_alert_arrives():
+    inner = EagerStream()
+    inner.incoming.put_data(b"this is not TLS")
+    _, client = named("a")
+    with trio.fail_after(10), pytest.raises(HandshakeError):
+        await perform_handshake(inner, client, accepted=False)
+    assert (inner.is_closed, inner.was_reset) == (True, False)
+
+
+async def test_a_connection_that_only_tests_the_port_is_not_logged(pair, caplog):
+    stream = await pair.inner[0].open_stream(pair.right.local_address)
+    await stream.aclose()
+    await trio.sleep(1)
+    assert pair.right.statistics().accept_faults
+    assert not caplog.records
+
+
+async def test_a_connection_for_packets_is_not_also_accepted_as_a_stream(tls_group):
+    a, b = tls_group.member("a"), tls_group.member("b")
+    a.send_packet(b"hello", at("b"), "b")
+    assert await received_payloads(b) == [b"hello"]
+    with trio.move_on_after(1) as waiting:
+        await b.accept_stream()
+    assert waiting.cancelled_caught
+
+
+async def test_a_reload_does_not_lose_the_packets_that_wait_for_a_dial(tls_group):
+    a, b = tls_group.member("a"), tls_group.member("b")
+    await trio.testing.wait_all_tasks_blocked()
+    a.send_packet(b"hello", at("b"), "b")
+    a.reload(*issued("a"))
+    assert await received_payloads(b) == [b"hello"]
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has TCP_USER_TIMEOUT")
+@pytest.mark.parametrize(("platform", "milliseconds"), [("linux", 2500), ("darwin", 0)])
+async def test_only_linux_gives_up_on_unacknowledged_data(monkeypatch, platform, milliseconds):
+    monkeypatch.setattr(tls_stream, "sys", SimpleNamespace(platform=platform))
+    async with trio.SocketStream(trio.socket.socket()) as inner:
+        secured = trio.SSLStream(inner, named("a")[1])
+        tls_stream.TLSStream(secured, ()).limit_silence(2.5)
+        assert inner.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) == milliseconds
