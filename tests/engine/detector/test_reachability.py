@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.engine.bench import NEVER, UNPROBED, Bench, address_of, alive
+from tests.engine.bench import address_of, alive
 from tests.engine.detecting import (
     ping_reqs_of,
     sequence_of,
@@ -12,6 +12,15 @@ from tests.engine.detecting import (
     watching,
 )
 from tests.engine.detector.by_stream import answering_by_stream
+from tests.engine.detector.reaching import (
+    BOTH,
+    NEITHER,
+    own_request,
+    reaching,
+    remarks,
+    report_trials,
+    requests,
+)
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.failures import DialFailure, Evidence, Reached, RefusalReason
 from trio_gossip._model.members import MemberState
@@ -31,43 +40,8 @@ from trio_gossip.codec.messages import (
 from trio_gossip.engine._detector.reachability import TRIALS_MAX
 from trio_gossip.engine._detector.responder import RELAYS_EACH_MAX
 from trio_gossip.engine._turn.health import CLUSTER_STREAK, Paths
-from trio_gossip.engine.outputs import Remark
 
 ELSEWHERE = Address("h-elsewhere", 7)
-BOTH = Trial(datagrams=True, streams=True)
-NEITHER = Trial(datagrams=False, streams=False)
-
-
-def reaching(*names, **changes):
-    """Return a bench that checks its own reachability and does little else."""
-    quiet = {"push_pull_interval": NEVER, "rejoin_interval": NEVER, "summaries": False}
-    bench = Bench(reach=True, **UNPROBED | quiet | changes)
-    bench.know(*names)
-    return bench
-
-
-def remarks(bench):
-    return [each.text for each in bench.outputs if isinstance(each, Remark)]
-
-
-def requests(bench):
-    """Return the ping-reqs for our own address, keyed by the intermediary's address."""
-    return {
-        sent.address: message
-        for sent in bench.sent
-        for message in sent.messages
-        if isinstance(message, IndirectPing) and message.target == "me"
-    }
-
-
-def report_trials(bench, *trials, rounds=1):
-    """Make the intermediaries report ``trials`` in each of ``rounds`` rounds."""
-    for _ in range(rounds):
-        bench.sent.clear()
-        bench.wait_for(IndirectPing)
-        for (where, request), trial in zip(requests(bench).items(), trials, strict=True):
-            assert request.address == address_of("me")
-            bench.receive(where, Ack(request.sequence, pack_trial(trial)))
 
 
 def answer_by_stream(bench):
@@ -226,10 +200,6 @@ def test_reachability_is_rechecked_when_incoming_streams_stop():
 
 
 # -- checking a peer's address on its behalf -------------------------------------------------------
-
-
-def own_request(name, sequence=7):
-    return IndirectPing(sequence, name, address_of(name), name, 1000)
 
 
 def reported_trial(bench, to):

@@ -378,7 +378,8 @@ class Lifelines:
             context.timers.set(key, min(at, context.timers.deadline(key)))
         elif failure is DialFailure.RESET and line.is_ours:
             # A firewall may reset the connection to a live process, and refuse the next connection
-            # too. So probe immediately, but allow the usual suspicion timeout.
+            # too. So probe immediately, but allow the usual suspicion timeout. This probe waits for
+            # no turn, so it is left to the peer's predecessors, which dialled their lifelines.
             context.timers.set(("port_closed", line.name), context.now)
 
     def _probe_rank(self, line: _Lifeline) -> int:

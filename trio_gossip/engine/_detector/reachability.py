@@ -388,7 +388,7 @@ class Witness:
         source = context.raw_source
         longest = Ack(request.sequence, pack_trial(Trial(False, False, source)))
         if (
-            source is None
+            source is None  # only narrows the type: a ping-req always comes in a datagram
             or entry is None
             or entry is context.me
             or entry.member.address != request.address

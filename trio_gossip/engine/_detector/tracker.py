@@ -126,6 +126,9 @@ class SuspicionTracker(SuspicionPolicy):
         fresh.tried = probe.tried()
         # The private stage only serves to wait out a short outage. Skip it if the member is
         # suspected already, or if a refused connection suggests that the process is gone.
+        # An incarnation above ours comes from a peer's table, so the accusation is public already.
+        # An ack would also clear a private suspicion to alive at that incarnation, whose address
+        # and metadata this member has never received.
         if (
             suspicion is not None
             or fresh.evidence is Evidence.REFUSED
