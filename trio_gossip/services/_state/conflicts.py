@@ -106,7 +106,7 @@ class Conflicts:
         if not _are_rivals(record, loser):
             return
         # Every member may hold the loser, so in a large cluster only its writer and a sample of
-        # the others send it.
+        # the others send it. In a small one every draw would succeed, so none is made.
         is_chosen = loser.writer == host.name or host.active <= FORWARDERS
         if is_chosen or host.rng.randrange(host.active) < FORWARDERS:
             self._queue(loser)

@@ -51,7 +51,9 @@ member never wrote. Each new generation rewrites all of the member's keys.
 """
 
 _RECEIVED_SHARES: Final = 2
-"""Multiple of an owner's quota that its received records may take."""
+"""Multiple of an owner's quota that its received records may take. An owner at its quota may
+replace all of its keys, and the new values can arrive before the deletions that made room for them.
+"""
 
 
 class _Expiry(NamedTuple):
@@ -195,7 +197,9 @@ class OwnStore(Store):
             self.increment("state_full")
             self._waiting.put(self.term(record), None, WAITING_MAX)
             return Outcome.REJECTED
-        if self._waiting:  # usually it is empty, which saves the hash
+        # Once stored, the record can only go missing by a deletion. The test for emptiness just
+        # saves the hash: there would be nothing to remove.
+        if self._waiting:
             self._waiting.pop(self.term(record), None)
         self._store(record)
         return Outcome.STORED
@@ -233,7 +237,7 @@ class OwnStore(Store):
         shown = self.get((self.name, record.key))
         # Peers keep an earlier generation's tombstones until they see a record of a later one.
         is_unannounced = record.gen < self.gen and self._latest(self.name) is None
-        # Otherwise both sides agree that the key does not exist.
+        # Only a tombstone for a key that we lack needs no answer, as both sides agree on that key.
         if record.is_live or shown is not None or is_unannounced:
             self.increment("state_refuted")
             value = None if shown is None else shown.value
