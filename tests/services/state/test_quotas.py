@@ -54,3 +54,12 @@ def test_overwriting_one_key_does_not_grow_the_index_of_arrivals():
     for _ in range(200):
         keys.set("k", b"v", now_ms=NOW)
     assert keys.slots.count(0, keys.slots.last) < 100
+
+
+def test_a_deleted_key_cannot_be_set_again_beyond_the_quota(scope):
+    keys = made("a", scope, owner_records=1)
+    keys.set("old", b"1", now_ms=NOW)
+    keys.delete("old", now_ms=NOW)
+    keys.set("new", b"1", now_ms=NOW)
+    with pytest.raises(LocalProtocolError, match="1 records written by a"):
+        keys.set("old", b"2", now_ms=NOW)
