@@ -31,6 +31,8 @@ def needs_loop_for_result(function: Any, error: RuntimeError) -> bool:
         return False
     if inspect.iscoroutinefunction(inspect.unwrap(function)):
         return True
+    # A `return` that lacks the loop is making an awaitable, as in `return asyncio.gather(...)`,
+    # which is worth repeating earlier lines for. A call of the member is no such sign.
     return all(
         _makes_result(frame.f_code, line, may_be_last=lacks_loop)
         for frame, line in walk_tb(error.__traceback__)

@@ -102,7 +102,7 @@ class JobCalls(ABC):
 
     async def enter(self) -> None:
         """Let the member do its other work between new calls, if it has many jobs."""
-        if self._is_crowded:
+        if self._is_crowded:  # a few jobs cannot stall the member, so they are spared the delay
             # This yields while it holds a slot, so PLACES_MAX calls enter in a pass of trio's loop.
             await self._entrance.acquire()
             self._entrance.release()
@@ -141,6 +141,7 @@ class JobCalls(ABC):
         while not duty.is_over:
             await trio.lowlevel.checkpoint_if_cancelled()  # a cancelled call must start no run
             # A job whose turn is taken is already under way, and need not wait in line again.
+            # With few jobs there is a place for each, so the line would only cost time.
             if self._is_crowded and not job.is_busy:
                 await place.take()
             await self._host.check_running()
@@ -239,6 +240,8 @@ class JobCalls(ABC):
             if spec.again and not self._is_interrupted(run):
                 await trio.sleep(SIGNAL_SECONDS)  # the member may be about to leave
             if spec.is_singleton:
+                # The error ends the call even after a cancellation, or a failed clean-up would be
+                # hidden from the caller. As an interruption, it would not be recorded either.
                 outcome = RunOutcome.RAISED
                 raise
             if not self._is_interrupted(run):
@@ -252,7 +255,8 @@ class JobCalls(ABC):
                 outcome = RunOutcome.TIMED_OUT
             self._report_end(spec, run, outcome, result if failure != NO_FAILURE else None)
             duty.end(trio.current_time(), outcome, failure)
-            # The run has given up waiting for its thread. A stopped member starts no further run.
+            # The run has given up waiting for its thread. A stopped member starts no further run,
+            # so blocking the job there would change nothing.
             if run.thread is not None and not (run.thread.done() or host.stopped):
                 self._leave_thread(job.name, run.thread)
             self.signal(job)

@@ -163,10 +163,8 @@ class JobCommands:
         if job.spec.schedule is None:
             return _NO_SCHEDULE
         duty = self._jobs.schedules.get(job)
-        if not isinstance(
-            duty, PeriodicDuty
-        ):  # the call has ended, but the job is not released yet
-            return _NOT_RUN
+        if not isinstance(duty, PeriodicDuty):
+            return _NOT_RUN  # the call has ended, but the job is not released yet
 
         ended = trio.Event()
         response = _NOT_RUN

@@ -78,7 +78,8 @@ class Ownership(Feature):
         found = [member for member in engine.members() if tag is None or has_tags(member.meta, tag)]
         names = tuple(sorted(member.name for member in found))
         if stale is not None and stale.ranking.names == names:
-            ranking = stale.ranking  # a ranking depends only on the names, and hashes each of them
+            # This only saves hashing each name again: a ranking depends on nothing but the names.
+            ranking = stale.ranking
         else:
             ranking = Ranking(names)
         alive = [member.name for member in found if member.state is MemberState.ALIVE]

@@ -43,7 +43,8 @@ class Ranking:
         a, b = numbers(key)
         data = (a * self._x + b * self._y).to_bytes(self._size, "little")
         if count == 1 and data:
-            # A fast path for each routed call: the top byte of the scores usually decides.
+            # A fast path for each routed call. A score with the one highest top byte is the
+            # highest score, so the sort below would find the same member.
             tops = data[3::8]
             top = max(tops)
             index = tops.index(top)

@@ -140,7 +140,8 @@ class Runners(JobCalls, Feature):
     async def _report_obstacles(self) -> None:
         """Warn of the jobs that their options have kept from running for ``job_patience``."""
         patience = max(self._host.config.job_patience, 1.0)
-        # An obstacle is first seen up to one check late, so the warning comes one check early.
+        # An obstacle is first seen up to one check late, so the warning comes one check early. The
+        # further half puts the limit between two checks, where rounding cannot cost another check.
         warn_after = patience * (1 - 1.5 / _CHECKS_PER_PATIENCE)
         first_seen: dict[Job, float] = {}
         while True:
@@ -167,6 +168,7 @@ class Runners(JobCalls, Feature):
             return
         # A revoked job may already run elsewhere, and a stopped member can deliver nothing.
         is_planned = not (job.is_revoked or self._host.stopped)
+        # Without readers, the flush would end at once, and only the task is saved.
         if is_planned and self._flusher.is_needed() and self._readers(job):
             job.stop()  # a new call must not start a run during the flush
             self._releasing.add(job)
@@ -271,7 +273,9 @@ class Runners(JobCalls, Feature):
         readiness = self._readiness
         self._is_leaving = Hold.LEAVING in readiness
         is_healthy = Hold.HUNG not in readiness and Hold.QUORUM not in readiness
-        if not is_healthy:  # keep the scheduled and once-only runs that are at work
+        # Keep the scheduled and once-only runs that are at work. A healthy member keeps all of its
+        # runs whether they insist or not, so it skips the loop.
+        if not is_healthy:
             for job, run in self.runs.items():
                 is_working = run.has_started and not (run.is_singleton or run.has_timed_out)
                 self.board.insist(job, is_working=is_working)

@@ -182,6 +182,8 @@ class PeriodicDuty(Duty):
         record = self._record
         mark = self._announced.mark
         # The acknowledgements have brought any other member's step, or set-back, into the record.
+        # If that has replaced our mark, its member may be running the period. And in a later epoch,
+        # even with an equal mark, the merge would drop what we write about the end of the run.
         is_ours = record.epoch == self._announced.epoch and record.mark == mark
         # A second attempt is not checked, or slow acknowledgements would stop the schedule.
         self._was_late = not self._was_late and self._is_too_late(wall)
@@ -215,7 +217,9 @@ class PeriodicDuty(Duty):
         if self._count_missed(counted, period):
             if not self._before.mark.is_unfinished:  # otherwise "interrupted" stays the outcome
                 self._write_result(Result(self._serial, outcome=RunOutcome.MISSED, since=period))
-        elif counted < period:  # or the next step would skip the same period again
+        elif counted < period:
+            # Or the next step would skip the same period again. Writing a time that is counted
+            # already would cost messages, and change no record.
             self._write(self._announced._replace(counted=period))
         self._set_turn(has_turn=False)
 
