@@ -51,10 +51,11 @@ def test_a_new_session_or_process_replaces_the_entries(receiver, header):
     assert receiver.offer(BOB, upto=2, **header) == ["bob"]
 
 
-def test_late_copies_of_an_update_do_not_bring_back_a_removed_entry(receiver):
-    receiver.offer(EntryRow(ANN.id), base=1, upto=2)
-    for _ in range(2):
-        assert receiver.offer(ANN, upto=1) == []
+def test_late_copies_of_updates_do_not_bring_back_a_removed_entry(receiver):
+    receiver.offer(BOB, base=1, upto=2)
+    receiver.offer(EntryRow(BOB.id), base=2, upto=3)
+    receiver.offer(ANN, upto=1)
+    assert receiver.offer(BOB, base=1, upto=2) == ["ann"]
 
 
 def test_a_longer_but_older_update_does_not_list_an_entry_that_has_gone_since():
