@@ -74,7 +74,8 @@ def _removals(statement: ast.stmt):
     is_test = isinstance(statement, ast.If | ast.While)
     for node in (node for part in own_parts for node in _walk(part)):
         if isinstance(node, ast.BoolOp) and (is_test or _is_truth_value(node, statement)):
-            yield from ((term, isinstance(node.op, ast.And)) for term in node.values)
+            terms = [term for term in node.values if not isinstance(term, ast.Constant)]
+            yield from ((term, isinstance(node.op, ast.And)) for term in terms)
         elif isinstance(node, ast.IfExp):
             yield from ((node.test, False), (node.test, True))
         elif isinstance(node, ast.comprehension):
