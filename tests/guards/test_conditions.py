@@ -23,7 +23,7 @@ def admit_without(removed):
     planted = with_switches(SOURCE, list(enumerate(find_conditions("it.py", SOURCE))))
     assert planted.count("\n") == SOURCE.count("\n")
     module = {"_guard": guard}
-    exec(planted, module)  # noqa: S102 - the source above
+    exec(planted, module)
     return module["admit"]
 
 
