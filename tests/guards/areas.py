@@ -88,6 +88,13 @@ AREAS = {
         "services/quorum runtime/quorum api/test_quorum*.py runtime/test_state_readiness*.py",
     ),
     "process": Area("_process", "process"),
+    "trouble": Area(
+        "_api/diagnostics.py web/_reports.py", "api/test_*trouble*.py web/test_readiness.py"
+    ),
+    "options": Area(
+        "_bootstrap/options _bootstrap/resolution.py",
+        "bootstrap/test_*option*.py bootstrap/test_environment.py",
+    ),
     "story": Area(
         "testing/kit/story.py testing/kit/folding.py testing/kit/assertions.py"
         " testing/kit/trio_tasks.py",

@@ -37,7 +37,9 @@ FOLLOW_SECONDS: Final = 1.0
 """Seconds after which a thread that waits for a member no longer keeps the program running."""
 
 _EXIT_PRIORITY: Final = 100
-"""Priority among multiprocessing's exit handlers. It joins child processes later, at 0."""
+"""Priority among multiprocessing's exit handlers, of which the highest runs first. A member leaves
+before pools and queues are closed, at 15 and 10, and before the wait for child processes, after 0.
+"""
 
 _POLL_SECONDS: Final = 0.02
 """Interval at which threads are checked once the main thread has ended. Python has no event for
@@ -147,6 +149,8 @@ class Program:
         self.is_ending = True
         try:
             # The wait must be short, because a thread may itself be waiting for this hook to end.
+            # It exceeds FOLLOW_SECONDS, so that a thread which only now begins to follow a member
+            # does not put the drain off until the pools are shut down. The margin is tuning.
             if not self._drain(monotonic() + 1.2 * FOLLOW_SECONDS):
                 self._drain_later()
         except KeyboardInterrupt:

@@ -294,6 +294,8 @@ class _Handler:
                 context.find_root().call_on_close(self._end_command)
         processes = sys.modules.get("multiprocessing.util")
         if processes is not None:  # its child processes do not call sys.excepthook
+            # Only a negative priority runs after multiprocessing has ended this process's children,
+            # which the signal would leave behind.
             processes.Finalize(None, self._end_child, exitpriority=-1)
 
     async def _cancel_after_work(self) -> None:

@@ -58,7 +58,9 @@ def read_options(given: Mapping[str, Any], options: Sequence[Option] = OPTIONS) 
     found["changes"] = BY_NAME["set"].merge(source.get("changes", {}) for source in sources)
     found.pop("config_file", None)
 
-    # ``no_control`` overrides ``control``, unless only ``control`` is in the strongest source.
+    # The two options have different keys, so the order of the sources has not decided between them.
+    # ``no_control`` wins, because a socket lets others steer the member. Only an argument opens the
+    # socket in spite of a variable or the file.
     is_control_off = found.pop("no_control", False)
     is_control_given = "control" in given and "no_control" not in given
     if is_control_off and not is_control_given:

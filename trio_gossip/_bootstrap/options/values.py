@@ -65,6 +65,7 @@ def boolean(text: str) -> bool:
 
 def boolean_or_path(text: str) -> bool | str:
     """Parse a boolean, or a path, in which ``~`` is expanded. A single letter is a path."""
+    # "t", "f", "y" and "n" spell booleans, but may as well name a file. "0" and "1" hardly do.
     may_be_boolean = len(text) > 1 or text.isdecimal()
     if may_be_boolean and (meaning := meaning_of(text)) is not None:
         return meaning

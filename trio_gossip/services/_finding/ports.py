@@ -178,6 +178,8 @@ class Prober:
         """Return the next few of the near ports, which all builds take, and of the far ones."""
         near = self.ports[1 : seeds.NEAR_PORTS]
         far = self.ports[seeds.NEAR_PORTS :]
+        # The shares are tuning: with any others, each port still gets its turn. These visit the few
+        # near ports, whose older members have no signpost, about ten times as often as a far one.
         return [*self._next_of(near, SWEEP_PORTS // 4), *self._next_of(far, 3 * SWEEP_PORTS // 4)]
 
     def _next_of(self, ports: Sequence[int], count: int) -> list[int]:

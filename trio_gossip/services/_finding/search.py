@@ -285,6 +285,8 @@ class Search:
 
     def _best(self) -> JoinResult:
         """Return the first conflict of names, else the first success, else the first error."""
+        # A process that does not know the name's holder admits this member. Its success must not
+        # hide the conflict, or two processes would run under one name.
         for result in self._results:
             if isinstance(result.error, NameTakenError):
                 return result

@@ -234,6 +234,8 @@ class Survey:
             probes = Probes(connect=[knock])
             return self._begin(SurveyPhase.KNOCKING, probes, now, self.plan.timeout)
         if self.phase is SurveyPhase.KNOCKING:  # `_scan` waits about this long for each wave
+            # The kernel repeats a lost attempt after a second. So a longer knock shows loss, not
+            # distance, and must not slow down every wave.
             self._round_trip = min(now - self._began_at, 1.0)
 
         if wave := self._take_wave():

@@ -423,6 +423,7 @@ def _merged(name: str, old: Any, more: Any) -> Any:
         old_low, old_high = old
         more_low, more_high = more
         return old_low + more_low, old_high + more_high
+    # These two are sizes, which have a default even while their fault is off. They do not add up.
     if name in ("hold", "burst_packets"):
         return max(old, more)
     # In the remaining fields, zero means that the fault is off, so the other value applies.

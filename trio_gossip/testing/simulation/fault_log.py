@@ -119,7 +119,7 @@ def _is_mild(faults: LinkFaults) -> bool:
         faults.loss <= LOSS_MILD
         and faults.latency[1] <= LATENCY_MILD
         and not faults.burst
-        and faults.tail <= LOSS_MILD
+        and faults.tail <= LOSS_MILD  # to a probe, a packet that is seconds late is a lost one
         and not faults.corrupt
         and not faults.truncate
         and not faults.mtu
