@@ -27,10 +27,10 @@ def statements_on(location):
     return statements
 
 
-def test_an_idle_writer_does_not_lock_the_file():
+def test_an_idle_writer_neither_locks_the_file_nor_hurries():
     writer, _ = writing(location := file_with())
     statements = statements_on(location)
-    writer.step()
+    assert writer.step() == SAVE_SECONDS
     assert statements == []
 
 
@@ -57,6 +57,13 @@ def test_a_long_backlog_is_hurried_only_while_the_file_can_take_it(monkeypatch):
         backlog.put("max", key, b"1")
     assert writer.step() < SAVE_SECONDS
     replace(location, file_with(other=b"1"))
+    assert writer.step() == SAVE_SECONDS
+
+
+def test_a_change_that_arrives_during_a_transaction_waits_for_the_next_regular_one():
+    writer, backlog = writing(location := file_with())
+    backlog.put("max", "first", b"1")
+    location.database.set_trace_callback(lambda statement: backlog.put("max", "next", b"1"))
     assert writer.step() == SAVE_SECONDS
 
 

@@ -133,7 +133,8 @@ class Writer:
         finally:
             if not is_written:
                 backlog.put_back(batch)
-        self._has_more = not batch.completes
+        # Before the first change, `completes` is 0 although nothing is left.
+        self._has_more = not batch.completes and bool(backlog)
         if is_written:
             self.saved = max(self.saved, batch.completes)
             self.error = None
