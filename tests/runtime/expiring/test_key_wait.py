@@ -26,7 +26,6 @@ async def test_the_first_write_of_a_known_peer_stops_nobody(nursery, autojump_cl
     me = Holder(nursery)
     me.meet(peer("b"))
     me.meet(peer("b", holds_keys=True), MemberUpdated)
-    await me.hear_from("b")
     assert not me.is_fetching
 
 

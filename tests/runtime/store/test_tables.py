@@ -63,7 +63,10 @@ async def test_a_late_file_names_its_keys_that_may_have_been_deleted(gossip_netw
             lock.end()
             await trio.sleep(1)
             assert a.shared.get("token") == b"valid"
-            assert "may have been deleted: 'token'" in caplog.text
+            warnings = [
+                text for text in caplog.messages if "may have been deleted: 'token'" in text
+            ]
+            assert any(STORE in text for text in warnings), warnings
 
 
 async def test_a_member_that_stops_before_it_has_judged_its_file_saves_no_lineage(gossip_network):

@@ -46,13 +46,12 @@ def test_the_renewals_of_one_key_do_not_delay_the_expiry_of_another():
     assert a.replica.live_keys == 0
 
 
-def test_a_fast_clock_can_delete_a_key_although_it_may_add_none():
-    a, fast = Peer(records=2), Peer("f", 7200)
-    fast.merge(a.set("token"))
-    a.set("other")
+def test_a_fast_clock_can_replace_a_value_although_it_may_add_no_key():
+    a, fast = Peer(bytes=200), Peer("fast", 7200)
+    a.set("k", bytes(100))
     new = fast.set("new")
-    assert a.merge(new, fast.set("token", None)) == [new]
-    assert a.get("token") is None
+    assert a.merge(new, fast.set("k", bytes(101))) == [new]
+    assert a.get("k") == bytes(101)
 
 
 def test_a_fast_clock_does_not_make_the_writes_of_others_take_room_for_longer():
