@@ -198,7 +198,9 @@ class Queries:
         host = self._host
         me = host.find(host.name)
         assert me is not None, "this member is in its own table"
-        is_for_all = len(names) == len(host.members())
+        # A query without a filter is short in a cluster of any size. Counting the names is not
+        # enough, because a target may have gone since the caller chose it.
+        is_for_all = set(names) == {member.name for member in host.members()}
         make = partial(
             Query,
             number=host.rng.getrandbits(31),
@@ -338,6 +340,8 @@ class Queries:
         others = [
             member for member in host.members() if member.name not in (host.name, query.source)
         ]
+        # As in Go, a cluster that is too small gets no copies, and the size limit of a response
+        # includes the relay's header. The direct response has been sent in any case.
         if relays <= len(others) and len(relayed) <= QUERY_BYTES_MAX:
             for member in host.rng.sample(others, relays):
                 self._send(member.address, relayed)
