@@ -124,8 +124,9 @@ class Codec:
                 return marked
             raise self._misfit(error) from None
 
-        # JSON with a hidden secret gets the closer look whatever == says. The search for one byte
-        # comes first because it is faster.
+        # == may ignore a secret, as in a field with compare=False, which would then arrive as
+        # asterisks. So JSON with a hidden secret always gets the closer look below. The search for
+        # one byte only saves time: it is faster, and the second search implies it.
         if is_unchanged(value, read) and not (b"*" in data and HIDDEN_SECRET in data):
             return data + encoded_marks
 
@@ -138,7 +139,9 @@ class Codec:
             change = self._find_drift(read, data)
         if change:
             raise TypeError(f"{self.what} cannot be sent: {change}")
-        if not self._pydantic:  # msgspec writes a subclass's further fields, which may be private
+        # msgspec writes a subclass's further fields, which may be private. pydantic does not, and
+        # its validators may have made `read` something that cannot be written.
+        if not self._pydantic:
             data = self.dump_unchecked(read)
         return data + encoded_marks
 

@@ -62,14 +62,16 @@ class PlainCodec:
     def try_dump(self, value: Any) -> bytes | None:
         """Return the payload of a value that arrives exactly as it is, and None for any other."""
         model = self._model
-        if model is not None and type(value) is not model:  # a subclass may have further fields
+        # A subclass may have further fields, and then fails the comparison below. Giving up early
+        # changes no result, since `Codec` makes the same payload for any value that passes it.
+        if model is not None and type(value) is not model:
             return None
         # Even a plain value must be read back. It may be NaN, which is written as null, or an
         # assignment may have broken a field's constraint.
         try:
             data: bytes = self._write(value, warnings="error")
             read = self.load(data)
-            # A model's own == is slow.
+            # A model's own == is slow. A false mismatch only leaves the value to `Codec`.
             is_intact = value == read if model is None else value.__dict__ == read.__dict__
             if not is_intact:
                 return None

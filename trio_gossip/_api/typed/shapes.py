@@ -148,10 +148,11 @@ def needs_conversion(value: Any, records: tuple[type, ...]) -> bool:
     kind = value.__class__
     if issubclass(kind, (dict, list, tuple)):
         items = value.values() if issubclass(kind, dict) else value
-        if {*records, str, int, float}.issuperset(map(type, items)):  # saves a call for each item
+        # This only saves a call for each item, which would return False for these classes.
+        if {*records, str, int, float}.issuperset(map(type, items)):
             return False
         return any(needs_conversion(item, records) for item in items)
-    if kind in records:  # most results, and faster than asking a model's metaclass
+    if kind in records:  # most results; issubclass below says the same, but is slow for a model
         return False
     is_object = hasattr(value, "__dict__") or issubclass(kind, Iterator)
     return is_object and not issubclass(kind, records)

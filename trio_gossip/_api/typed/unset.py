@@ -87,7 +87,8 @@ class _Search:
         kind = value.__class__
         if kind in LEAVES or id(value) in self._enclosing:
             return None
-        if not self._omit and is_flat(kind):  # most models, whose values need no look
+        # Most models hold no others, so `_mark_record` would find only their own unset fields.
+        if not self._omit and is_flat(kind):
             return _mark_flat(kind, frozenset(value.__pydantic_fields_set__))
 
         self._enclosing.add(id(value))
@@ -123,7 +124,9 @@ class _Search:
     def _mark_container(self, value: Any) -> Marks | None:
         """Return the marks of a value that is not a record."""
         kind: Any = value.__class__
-        if not self._omit:  # a column cannot say that a field is omitted
+        # Columns unset the same fields as marks for each item, only faster. But they cannot say
+        # that a field is omitted.
+        if not self._omit:
             # Columns go by position, which a small dict may lose: validation reorders a TypedDict.
             is_large_dict = kind is dict and len(value) > _TYPED_DICT_KEYS
             rows = list(value.values()) if is_large_dict else value
