@@ -4,16 +4,20 @@ Shapes:
   rooms: 200 messages a second, each from a random worker to one of 300 rooms.
       Three workers listen in a room. It runs with 2, 8 and 32 workers.
   everyone: 20 messages a second, each from a random worker to all 32.
-  sizes: Evenly spaced messages of 100 B, 10 kB and 1 MB between two workers.
-  calls: One call at a time that echoes the same sizes, beside grpc.aio.
+  sizes: Evenly spaced messages of 100 B, 10 kB, 100 kB and 1 MB between two
+      workers.
+  calls: One call at a time that echoes the same sizes, beside grpc.aio with
+      and without TLS.
   busy: 20 messages a second to and from a worker that computes in steps of 0.1,
       1 and 3 ms. It compares delays and steps a second, and needs two free cores.
   idle: 32 members that subscribe to one topic and send nothing.
 
 A worker is an asyncio process on loopback. Messages have 100 bytes unless the
-shape says otherwise. trio-gossip encrypts its traffic, and its peers do not.
+shape says otherwise. trio-gossip encrypts its traffic. Of its peers, only
+"grpc+tls" does.
 The rows that end in "on trio" are the same workers as trio programs, whose
-member needs no second thread. The targets of CPU time are for asyncio.
+member needs no second thread. The targets of CPU time are for asyncio, except
+that calls also have targets on trio.
 
 "CPU" is the user and system time of all of a contender's processes, including
 the Redis server, per delivery or call. It includes what the workers spend on
@@ -56,7 +60,12 @@ from bench_calls import spread
 from bench_topics import find_missing, start_broker
 from processes import Children
 
-SIZES = {"100 B": (100, 100), "10 kB": (10_000, 100), "1 MB": (1_000_000, 8)}
+SIZES = {
+    "100 B": (100, 100),
+    "10 kB": (10_000, 100),
+    "100 kB": (100_000, 100),
+    "1 MB": (1_000_000, 25),
+}
 """The bytes of each payload, and how many are sent for each second of a round."""
 
 TARGETS = {
@@ -65,10 +74,16 @@ TARGETS = {
     "rooms, 32 workers": 1.15,
     "everyone, 32 workers": 1.4,
     "sizes, 1 MB": 1.1,
-    "calls, 1 MB": 1.6,
+    "calls, 100 kB": 1.0,
+    "calls, 100 kB on trio": 0.9,
+    "calls, 1 MB": 0.9,
+    "calls, 1 MB on trio": 0.8,
     "idle, 32 workers": 0.5,
 }
 """The highest acceptable ratio of CPU time to that of the first contender."""
+
+GRPC_KINDS = ("grpc+tls", "grpc")
+"""The contenders for calls. The targets refer to the first."""
 
 ON_TRIO = " on trio"
 """The end of the label of a contender whose workers are trio programs."""
@@ -164,7 +179,8 @@ def open_contenders(options, peer, topics, start=Contender):
     if missing:
         print(f"\n{peer} is left out: {missing}")
     elif peer:
-        wanted = {peer: (peer, harness.ROOT), **wanted}
+        kinds = GRPC_KINDS if peer == "grpc" else [peer]
+        wanted = {kind: (kind, harness.ROOT) for kind in kinds} | wanted
     with ExitStack() as stack:
         contenders = {label: start(stack, *each, topics) for label, each in wanted.items()}
         time.sleep(options.settle)
@@ -200,18 +216,20 @@ def compare(title, options, contenders, play, targets=TARGETS):
         print(line)
     labels, first_source = list(contenders), options.source[0][0]
     firsts = [label for label in (first_source, first_source + ON_TRIO) if label in labels]
-    for base in dict.fromkeys([labels[0], *firsts]):
+    further_peers = [label for label in labels if label in GRPC_KINDS]
+    for base in dict.fromkeys([labels[0], *further_peers, *firsts]):
         is_peer = base not in firsts
-        has_target = title in targets and (is_peer or title.startswith("idle"))
+        has_target = base == labels[0] if is_peer else title.startswith("idle")
         for label in labels[labels.index(base) + 1 :]:
             is_on_trio = label.endswith(ON_TRIO)
             if not is_peer and is_on_trio != base.endswith(ON_TRIO):
                 continue
             ratios = [a / b for a, b in zip(cpu[label], cpu[base], strict=True)]
             line = f"  {f'CPU {label} / {base}':34} {spread(ratios, 2)}"
-            if has_target and not is_on_trio:
-                verdict = harness.Measure(title, "", ratios, targets[title]).verdict
-                line += f"  at most {targets[title]:.2f}: {verdict}"
+            target = targets.get(title + ON_TRIO if is_on_trio else title)
+            if has_target and target is not None and label not in GRPC_KINDS:
+                verdict = harness.Measure(title, "", ratios, target).verdict
+                line += f"  at most {target:.2f}: {verdict}"
             print(line)
     sys.stdout.flush()
 
@@ -331,11 +349,11 @@ def main():
         options.rounds, options.seconds, options.settle = 1, 0.25, 0.5
     options.workers = options.workers or ([3] if options.quick else [2, 8, 32])
     options.source = options.source or [("trio-gossip", harness.ROOT)]
-    labels = ["redis", "grpc", *(label for label, _ in options.source)]
+    labels = ["redis", *GRPC_KINDS, *(label for label, _ in options.source)]
     if not set(options.shapes) <= set(SHAPES):
         parser.error(f"the shapes are {', '.join(SHAPES)}")
     if len(set(labels)) < len(labels):
-        parser.error("each --source needs its own label, other than redis and grpc")
+        parser.error("each --source needs its own label, other than those of the peers")
     if min(options.rounds, options.seconds, *options.workers) <= 0 or options.settle < 0:
         parser.error("--rounds, --seconds and --workers must be positive, and --settle at least 0")
     shown = {name: getattr(options, name) for name in ("workers", "rounds", "seconds")}

@@ -177,18 +177,42 @@ class Grpc(Application):
             return request
 
         if address:
-            self._channel = grpc.aio.insecure_channel(address, [("grpc.enable_http_proxy", 0)])
+            self._channel = self._connect(grpc, address, [("grpc.enable_http_proxy", 0)])
             self._call = self._channel.unary_unary("/everyday/echo")
             return None
         methods = {"echo": grpc.unary_unary_rpc_method_handler(respond)}
         service = grpc.method_handlers_generic_handler("everyday", methods)
         self._server = grpc.aio.server(handlers=[service])
-        port = self._server.add_insecure_port("127.0.0.1:0")
+        address = self._listen(grpc)
         await self._server.start()
-        return f"127.0.0.1:{port}"
+        return address
+
+    def _listen(self, _grpc):
+        return f"127.0.0.1:{self._server.add_insecure_port('127.0.0.1:0')}"
+
+    def _connect(self, grpc, address, options):
+        return grpc.aio.insecure_channel(address, options)
 
     async def prepare(self, **_):
         """Do nothing: the first call connects."""
+
+
+class GrpcWithTls(Grpc):
+    """gRPC with a server certificate. The address includes the authority that has signed it."""
+
+    def _listen(self, grpc):
+        import trustme
+
+        authority = trustme.CA()
+        issued = authority.issue_cert("127.0.0.1")
+        pair = issued.private_key_pem.bytes(), issued.cert_chain_pems[0].bytes()
+        port = self._server.add_secure_port("127.0.0.1:0", grpc.ssl_server_credentials([pair]))
+        return f"127.0.0.1:{port}", authority.cert_pem.bytes().decode()
+
+    def _connect(self, grpc, address, options):
+        target, authority = address
+        credentials = grpc.ssl_channel_credentials(authority.encode())
+        return grpc.aio.secure_channel(target, credentials, options)
 
 
 async def obey(contender, checkout, commands):
@@ -228,4 +252,5 @@ if __name__ == "__main__":
     if kind == "trio":
         main_on_trio(checkout)
     else:
-        asyncio.run(main({"redis": Redis, "grpc": Grpc, "ours": Ours}[kind], checkout))
+        contenders = {"redis": Redis, "grpc": Grpc, "grpc+tls": GrpcWithTls, "ours": Ours}
+        asyncio.run(main(contenders[kind], checkout))
