@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from trio_gossip._process.poller import current_poller
+from trio_gossip._runtime.bursts import BURST_BYTES, BurstStream, as_burst_stream
 from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip.codec import DecodeError, NativeCodec
 from trio_gossip.codec.messages import ServiceRequest
@@ -45,9 +46,6 @@ bounds the number of frames that one read yields.
 
 LONG_READ_BYTES: Final = 256 * 1024
 """Maximum bytes of a frame in progress that one read requests."""
-
-_BURST_BYTES: Final = 4 * WRITE_BYTES
-"""Bytes of a batch that are written between two passes of trio's loop, if the stream takes them."""
 
 STREAM_ERRORS: Final = (
     OSError,
@@ -101,7 +99,8 @@ class Pump:
         self._reading = trio.CancelScope()
         self._read_error: Exception | None = None
         """The error from the poller's callback, for the reader task to raise."""
-        # `run` sets these three, once there is a stream.
+        # `run` sets these four, once there is a stream.
+        self._bursts: BurstStream | None
         self._send: Callable[[bytes], bytes | None]
         self._receive: Callable[[int], bytes | None]
         self._nursery: ProtectedNursery
@@ -112,11 +111,12 @@ class Pump:
         if not self._sendable:  # the writer is busy, or has been woken
             return
         channel = self._channel
-        if channel.has_lone_batch():
+        if not channel.is_writing and channel.has_lone_batch():
+            channel.is_writing = True  # first, since taking a batch may queue a further frame
             self._rest = self._send(channel.data_to_send())
             if self._rest is None:
+                channel.is_writing = False
                 return
-            channel.is_writing = True  # the writer task sends the rest
         self._sendable.unpark_all()
 
     async def dial(
@@ -162,7 +162,11 @@ class Pump:
         """
         watch_stream(stream, patience)
         # A stream's own methods are looked up once, and not for each frame.
-        self._send = getattr(stream, "send_nowait", partial(send_nowait, stream))
+        self._bursts = as_burst_stream(stream)
+        if self._bursts is None:
+            self._send = getattr(stream, "send_nowait", partial(send_nowait, stream))
+        else:
+            self._send = self._bursts.send_burst_nowait
         self._receive = getattr(stream, "receive_nowait", partial(receive_nowait, stream))
         reason = "the peer stopped reading"  # stands if the writer cancels the reader
         async with ProtectedNursery() as self._nursery:
@@ -186,7 +190,7 @@ class Pump:
                 while not (channel.has_data or channel.is_writing):
                     await self._sendable.park()
                 if not channel.is_writing:
-                    self._pop_batch()
+                    await self._send_batch(stream, seconds)
         except trio.TooSlowError:
             self._nursery.cancel_scope.cancel()
         except STREAM_ERRORS:  # the reader gets the error too, after what has already arrived
@@ -194,32 +198,37 @@ class Pump:
             self._sent.unpark_all()
 
     async def _send_rest(self, stream: trio.abc.Stream, seconds: float) -> None:
-        """Send the rest of a batch, and raise TooSlowError if a part of it takes ``seconds``.
+        """Send what a write without blocking has left, and raise TooSlowError if a part is slow.
 
         This is a function of its own so that the data is freed before the writer goes idle.
         """
         data = self._rest or b""
         self._rest = None
+        while self._bursts is not None and self._bursts.unsent_bytes > WRITE_BYTES:
+            with trio.fail_after(seconds):
+                await self._bursts.send_unsent(WRITE_BYTES)
         # An empty rest gets one pass too: the stream may have an error or buffered bytes pending.
         for start in range(0, max(len(data), 1), WRITE_BYTES):
             part: bytes | None = data[start : start + WRITE_BYTES]
-            # The first part of each burst goes through `send_all`, which lets other tasks run.
-            is_within_burst = start % _BURST_BYTES != 0
-            if part and is_within_burst:
+            if part and start:  # the stream has already declined the first part
                 part = self._send(part)
             if part is not None:
                 with trio.fail_after(seconds):
                     await stream.send_all(part)
 
-    def _pop_batch(self) -> None:
-        """Take the channel's next batch, and leave in ``_rest`` what is not sent at once."""
+    async def _send_batch(self, stream: trio.abc.Stream, seconds: float) -> None:
+        """Take the channel's next batch, and send it in bursts."""
         channel = self._channel
-        is_long = bool(channel.backlog)  # then `send_all` lets other tasks run between the chunks
         data = channel.data_to_send()
         channel.is_writing = True
-        self._rest = data if is_long else self._send(data)
         if self._sent:
             self._sent.unpark_all()
+        for start in range(0, len(data), BURST_BYTES):
+            self._rest = self._send(data[start : start + BURST_BYTES])
+            if self._rest is not None:
+                await self._send_rest(stream, seconds)
+            elif channel.backlog or start + BURST_BYTES < len(data):
+                await trio.lowlevel.checkpoint()  # other tasks get their turn between two bursts
 
     async def _read(self, stream: trio.abc.Stream) -> str:
         """Read until the stream ends or fails, and return the reason."""
@@ -244,13 +253,15 @@ class Pump:
         """
         channel = self._channel
         poller = current_poller()
-        descriptor = -1 if poller is None else stream_descriptor(stream)
+        descriptor = stream_descriptor(stream)
         on_readable = partial(copy_context().run, self._read_nowait)
         try:
             while data := await receive_next(stream, self._read_size()):
                 self.reads += 1
                 channel.receive_data(data)
                 del data  # an idle reader must not hold it
+                if channel.missing > self._read_bytes and descriptor >= 0:
+                    self._read_rest_of_frame()
                 while channel.unsent_frames > self._unsent_max:
                     await self._sent.park()
                 # The poller drops the callback whenever that leaves a read to this task.
@@ -259,6 +270,13 @@ class Pump:
         finally:
             if poller is not None:
                 poller.remove_reader(descriptor, on_readable)
+
+    def _read_rest_of_frame(self) -> None:
+        """Read the rest of a long frame without a pass of the loop. It has usually arrived."""
+        if self._bursts is not None:
+            self._channel.receive_data(self._bursts.receive_buffered(self._channel.missing))
+        if self._channel.missing:
+            self._read_nowait()
 
     def _read_size(self) -> int:
         return self._read_bytes + min(self._channel.missing, LONG_READ_BYTES)
@@ -276,9 +294,12 @@ class Pump:
             if data is None:
                 return False
             self.reads += 1
-            while data:  # a stream that reads whole records may return more than `size`
+            while len(data) > size:  # a stream that reads whole records may return more
                 channel.receive_data(data[:size])
                 data = data[size:]
+                size = self._read_size()
+            if data:
+                channel.receive_data(data)
         except Exception as error:  # a callback of the poller must not raise
             self._read_error = error
             self._reading.cancel()

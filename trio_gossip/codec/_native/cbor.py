@@ -66,6 +66,12 @@ def load_short_array(data: bytes, start: int) -> list[Any] | None:
                 stop = at + head - 0x40
                 items.append(data[at:stop])
                 at = stop
+            elif head == 0x18:  # An integer of one byte, such as the code of an RPC frame.
+                items.append(data[at])
+                at += 1
+            elif head == 0x19:  # An integer of two bytes.
+                items.append(int.from_bytes(data[at : at + 2], "big"))
+                at += 2
             elif head == 0xF6:  # Null.
                 items.append(None)
             else:

@@ -468,7 +468,7 @@ class Receiver(_End):
         self._last_started_at_rejection = -1
         """The value of ``_last_started`` when a write of the peer last found no room, or -1."""
 
-    def receive_data(self, data: bytes) -> None:
+    def receive_data(self, data: bytes | memoryview) -> None:
         """Handle bytes from the peer, and let it know if they end in the middle of a message."""
         super().receive_data(data)
         if self.missing:  # the message is large, or part of a backlog that fills each read

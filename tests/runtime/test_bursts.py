@@ -1,0 +1,170 @@
+"""A pump over an encrypted socket, which writes and reads several records at a time."""
+
+import os
+import random
+import socket
+import sys
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+from trio.testing import MockClock, wait_all_tasks_blocked
+
+from tests.transports.eager_stream import EagerStream
+from tests.transports.encrypted_helpers import K1, rotated
+from trio_gossip._runtime.bursts import BURST_BYTES, as_burst_stream
+from trio_gossip._runtime.pump import WRITE_BYTES, Pump
+from trio_gossip.services._topics.wire import HEADER, MESSAGE, TopicChannel
+from trio_gossip_transports import Keyring
+from trio_gossip_transports._encrypted.sealing.streams import StreamSealer
+from trio_gossip_transports._encrypted.stream import EncryptedStream
+
+pytestmark = [
+    pytest.mark.sockets,
+    pytest.mark.skipif(sys.platform == "win32", reason="Windows has no writev"),
+]
+
+PATIENCE = 10
+DATA = random.Random(0).randbytes(1_000_000)
+
+
+class Records(TopicChannel):
+    def __init__(self):
+        super().__init__(1)
+        self.arrived, self.bodies = trio.open_memory_channel(100)
+
+    def on_record(self, _kind, _number, _stamp, body):
+        self.arrived.send_nowait(body)
+
+    def send(self, body):
+        self.queue(MESSAGE, 0, body=body)
+        self.wake()
+
+
+def encrypted(inner, ring, *, accepted):
+    return EncryptedStream(inner, StreamSealer(ring, accepted=accepted), on_error=pytest.fail)
+
+
+@asynccontextmanager
+async def connected(ring=None, buffer_bytes=4096):
+    """Yield both ends of an encrypted connection, whose sockets take little at a time."""
+    pair = socket.socketpair()
+    ends = []
+    for accepted, end in zip((False, True), pair, strict=True):
+        end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, buffer_bytes)
+        inner = trio.SocketStream(trio.socket.from_stdlib_socket(end))
+        ends.append(encrypted(inner, ring or Keyring([K1]), accepted=accepted))
+        ring = None
+    try:
+        async with trio.open_nursery() as nursery:
+            for end in ends:
+                nursery.start_soon(end.do_handshake)
+        async with trio.open_nursery() as nursery:
+            yield *ends, nursery
+            nursery.cancel_scope.cancel()
+    finally:
+        for end in ends:
+            await end.abort()
+
+
+async def pumping(nursery, stream, reasons):
+    channel = Records()
+
+    async def run():
+        reasons.append(await Pump(channel).run(stream, b"", PATIENCE))
+
+    nursery.start_soon(run)
+    await wait_all_tasks_blocked()
+    return channel
+
+
+@pytest.mark.parametrize("buffer_bytes", [4096, 100_000, 1_000_000])
+async def test_long_and_short_records_arrive_whole_and_in_order(buffer_bytes):
+    sizes = [100_000, 1, 1_000_000, 65_536 - HEADER.size, 65_537, BURST_BYTES, 0, 300_000, 20]
+    async with connected(buffer_bytes=buffer_bytes) as (ours, theirs, nursery):
+        sender = await pumping(nursery, ours, [])
+        receiver = await pumping(nursery, theirs, [])
+        for size in sizes:
+            sender.send(DATA[:size])
+        with trio.fail_after(60):
+            bodies = [await receiver.bodies.receive() for _ in sizes]
+    assert bodies == [DATA[:size] for size in sizes]
+    assert {type(body) for body in bodies} == {bytes}
+
+
+@pytest.mark.parametrize(("seconds", "ends"), [(0.9 * PATIENCE, False), (1.1 * PATIENCE, True)])
+def test_a_burst_gives_a_slow_reader_its_time_for_each_part(seconds, ends):
+    clock = MockClock()
+    reasons = []
+
+    async def main():
+        async with connected() as (ours, theirs, nursery):
+            (await pumping(nursery, ours, reasons)).send(DATA)
+            for _ in range(6):
+                await wait_all_tasks_blocked()
+                clock.jump(seconds)
+                await wait_all_tasks_blocked()
+                if reasons:
+                    return
+                unread = WRITE_BYTES
+                while unread > 0:
+                    unread -= len(await theirs.receive_some(unread))
+
+    trio.run(main, clock=clock)
+    assert reasons == (["the peer stopped reading"] if ends else [])
+
+
+async def test_what_a_burst_has_left_is_not_sent_once_the_key_is_revoked():
+    ring = Keyring([K1])
+    async with connected(ring) as (ours, *_):
+        assert ours.send_burst_nowait(DATA[:BURST_BYTES]) == b""
+        rotated(ring, leaked=True)
+        with trio.fail_after(60), pytest.raises(trio.BrokenResourceError, match="removed"):
+            await ours.send_unsent(WRITE_BYTES)
+
+
+async def test_a_burst_is_not_encrypted_with_a_revoked_key_or_by_a_forked_child(monkeypatch):
+    ring = Keyring([K1])
+    burst = DATA[:BURST_BYTES]
+    child = os.getpid() + 1
+    async with connected(ring) as (ours, *_):
+        with monkeypatch.context() as patch:
+            patch.setattr(os, "getpid", lambda: child)
+            assert ours.send_burst_nowait(burst) is burst
+        rotated(ring, leaked=True)
+        assert ours.send_burst_nowait(burst) is burst
+
+
+async def test_a_programs_own_stream_gets_bytes_of_one_record_at_a_time(nursery):
+    writes = []
+
+    class Keeping(EagerStream):
+        async def send_all(self, data):
+            writes.append(data)
+            await super().send_all(data)
+
+        def send_nowait(self, data):
+            writes.append(data)
+            return super().send_nowait(data)
+
+    inner = Keeping()
+    peer = StreamSealer(Keyring([K1]), accepted=False)
+    inner.incoming.put_data(peer.outgoing)
+    stream = encrypted(inner, Keyring([K1]), accepted=True)
+    await stream.do_handshake()
+    (await pumping(nursery, stream, [])).send(DATA)
+    await wait_all_tasks_blocked()
+    assert {type(data) for data in writes} == {bytes}
+    assert max(map(len, writes)) < 2 * WRITE_BYTES
+    assert peer.feed_untrusted(b"".join(writes))[HEADER.size :] == DATA
+
+
+def test_a_wrapper_that_passes_attributes_on_is_not_bypassed():
+    stream = encrypted(EagerStream(), Keyring([K1]), accepted=True)
+
+    class Wrapper:
+        def __getattr__(self, name):
+            return getattr(stream, name)
+
+    assert as_burst_stream(stream) is stream
+    assert as_burst_stream(Wrapper()) is None

@@ -1,0 +1,38 @@
+"""The methods by which an encrypted stream lets a pump move several records at a time.
+
+Each write to a socket wakes the peer, and each wake-up costs it a pass of its loop. So a long batch
+should be one write, and a long frame one read. ``send_nowait`` cannot offer that: whatever it has
+encrypted and not sent must go in one ``send_all``, under one deadline, however slow the link is.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Protocol, cast
+
+BURST_BYTES: Final = 256 * 1024
+"""Bytes of a batch that are written between two passes of trio's loop, if the stream takes them."""
+
+
+class BurstStream(Protocol):
+    """A stream that buffers in both directions."""
+
+    @property
+    def unsent_bytes(self) -> int:
+        """Return the number of bytes that a write without blocking has left in the stream."""
+        ...
+
+    def send_burst_nowait(self, data: bytes) -> bytes | None:
+        """Do what :func:`trio_gossip.transport.send_nowait` does, for up to ``BURST_BYTES``."""
+        ...
+
+    async def send_unsent(self, max_bytes: int) -> None:
+        """Send the first of the unsent bytes."""
+
+    def receive_buffered(self, max_bytes: int) -> bytes | memoryview:
+        """Return data that an earlier read has left in the stream, which may be none."""
+        ...
+
+
+def as_burst_stream(stream: object) -> BurstStream | None:
+    """Return a stream if it has these methods itself, and not through a stream that it wraps."""
+    return cast("BurstStream", stream) if hasattr(type(stream), "send_burst_nowait") else None
