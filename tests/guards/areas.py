@@ -64,6 +64,13 @@ AREAS = {
         "services/rpc runtime/rpc runtime/drain api/test_json_calls.py api/test_serf_wire.py"
         " api/blocking/test_direct*.py api/typed/test_streams.py",
     ),
+    "bursts": Area(
+        "_runtime/pump.py _runtime/bursts.py services/_rpc/channel.py codec/_native/chunks.py"
+        " _encrypted/stream.py _encrypted/sealing/streams.py",
+        "runtime/test_bursts.py runtime/rpc/test_pump.py runtime/rpc/test_fast_writes.py"
+        " services/rpc codec/test_chunks.py transports/encrypted/test_stream*.py"
+        " process/test_poller.py",
+    ),
     "blocking": Area("_api/blocking", "api/blocking"),
     "typed": Area("_api/typed", "api/typed"),
     "jobs": Area(
