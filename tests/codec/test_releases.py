@@ -18,6 +18,7 @@ from trio_gossip.codec._services import FEATURES_SHIFT, RELEASES, release_of
         (0x1DF0, 1, "0.6"),
         (0xBDF0, 1, "0.7"),
         (0x1BDF0, 1, "0.8"),
+        (0x3BDF0, 1, "0.9"),
         (RELEASES[0][1] << 1, 1, f"after {RELEASES[0][0]}"),
     ],
 )

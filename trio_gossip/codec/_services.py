@@ -63,11 +63,14 @@ OWNER_CALLS_CAPABILITY: Final = 0x10000
 """Refusing the calls for a key's owner while catching up."""
 LARGE_VALUES_CAPABILITY: Final = OWNER_CALLS_CAPABILITY
 """Values of more than 64 KiB in expiring maps. The two features share a release, and so a bit."""
+RELEASE_0_9_CAPABILITY: Final = 0x20000
+"""Only tells the version: 0.9 has no feature that a peer must know of before it sends."""
 
 FEATURES_SHIFT: Final = 8
 """Number of the capability bit that is the lowest bit of ``Member.features``."""
 
 RELEASES: Final = (
+    ("0.9", RELEASE_0_9_CAPABILITY),
     ("0.8", OWNER_CALLS_CAPABILITY),
     ("0.7", EXPIRING_CAPABILITY),
     ("0.6", TRACES_CAPABILITY),
