@@ -4,6 +4,7 @@ Arguments: a name, the store, the port and the seeds. Each line of output is ``[
 """
 
 import json
+import random
 import sys
 from dataclasses import dataclass
 from itertools import count
@@ -11,14 +12,24 @@ from itertools import count
 import trio
 
 from trio_gossip import Call, current_job, open_member
+from trio_gossip._util.version import VERSION
 
 
 @dataclass
 class Number:
+    caller: str
     value: int
 
 
+@dataclass
+class Text:
+    caller: str
+    number: int
+    text: str
+
+
 DOUBLE = Call("double", Number, Number)
+REVERSE = Call("reverse", Text, str)
 
 
 def report(event, value=None):
@@ -26,7 +37,13 @@ def report(event, value=None):
 
 
 async def double(number):
-    return Number(2 * number.value)
+    report("doubled", f"{number.caller}/{number.value}")
+    return Number(number.caller, 2 * number.value)
+
+
+async def reverse(request):
+    report(f"reversed for {request.caller}", request.number)
+    return request.text[::-1]
 
 
 async def migrate():
@@ -50,8 +67,8 @@ async def make_traffic(cluster, name, stop):
     if tokens is not None:
         report("tokens", [each.key for each in tokens.items()])
     for number in count():
-        response = await cluster.ask_any("role=web", DOUBLE, Number(number), timeout=30)
-        assert response == Number(2 * number)
+        response = await cluster.ask_any("role=web", DOUBLE, Number(name, number), timeout=30)
+        assert response == Number(name, 2 * number)
         cluster.publish_json("rounds", [name, number])
         cluster.shared.set_json(f"{name}/{number}", number)
         if tokens is not None:
@@ -64,10 +81,26 @@ async def make_traffic(cluster, name, stop):
         await trio.sleep(0.05)
 
 
+async def make_large_calls(cluster, name, stop):
+    """Send and receive 100 kB to 1 MB in each call, beside the small calls."""
+    randomness = random.Random(name)
+    for number in count():
+        size = randomness.randint(100_000, 1_000_000)
+        text = randomness.randbytes(size // 2).hex()
+        response = await cluster.ask_any("role=web", REVERSE, Text(name, number, text), timeout=30)
+        assert response == text[::-1]
+        report("large call", number)
+        if stop.is_set():
+            return
+        await trio.sleep(0.1)
+
+
 async def main(name, store, port, *seeds):
+    report("version", VERSION)
     options = {"join": seeds, "keyring": "cluster.keys", "store": store, "tags": {"role": "web"}}
     async with open_member(name, f"127.0.0.1:{port}", **options) as cluster:
         cluster.answers(DOUBLE)(double)
+        cluster.answers(REVERSE)(reverse)
         await cluster.wait_ready()
         await cluster.run_once("migrate", migrate)
         cluster.add_cron("tick", "* * * * * *", tick)
@@ -77,6 +110,7 @@ async def main(name, store, port, *seeds):
                 listening.start_soon(listen, messages)
                 async with trio.open_nursery() as working:
                     working.start_soon(make_traffic, cluster, name, stop)
+                    working.start_soon(make_large_calls, cluster, name, stop)
                     await trio.to_thread.run_sync(sys.stdin.read, abandon_on_cancel=True)
                     stop.set()
                 listening.cancel_scope.cancel()

@@ -42,6 +42,11 @@ def test_the_example_tests_of_0_7_pass(tmp_path, part):
     assert " passed" in run(unpack("731bfc7", tmp_path, ["docs/examples"]), "-m", "pytest", part)
 
 
+@pytest.mark.parametrize("part", ["--ignore=chat", "chat", "rolling_deploy"])
+def test_the_example_tests_of_0_8_pass(tmp_path, part):
+    assert " passed" in run(unpack("eeae6e2", tmp_path, ["docs/examples"]), "-m", "pytest", part)
+
+
 @pytest.mark.parametrize(
     ("commit", "program"),
     [

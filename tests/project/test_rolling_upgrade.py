@@ -7,11 +7,13 @@ import sys
 import threading
 from collections import defaultdict
 from contextlib import ExitStack
+from itertools import permutations
 from pathlib import Path
 
 import pytest
 
 from tests.project.mixed import HOST, PATIENCE, ROOT, lasting_port, unpack
+from trio_gossip._util.version import VERSION
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
@@ -28,7 +30,7 @@ class Hosts(ExitStack):
         self._changed = threading.Condition()
 
     def start(self, name, code):
-        """Start a member, and wait until all get each other's messages and the cron job runs."""
+        """Start a member, and wait for messages and large calls between all, and for the job."""
         port = lasting_port()
         command = [sys.executable, "-P", PROGRAM, name, f"{name[0]}.db", str(port)]
         process = subprocess.Popen(
@@ -47,6 +49,8 @@ class Hosts(ExitStack):
         self._running[name], self._seeds[name] = (process, reader), f"{HOST}:{port}"
         runs, names = len(self.all("period")), self._running
         self._wait(lambda: all(self.reports[a][f"from {b}"] for a in names for b in names))
+        pairs = list(permutations(names, 2))
+        self._wait(lambda: all(self.reports[a][f"reversed for {b}"] for a, b in pairs))
         self._wait(lambda: len(self.all("period")) > runs)
 
     def stop(self, name):
@@ -103,7 +107,15 @@ def upgrade_and_roll_back(commit, tmp_path):
     for report in hosts.reports.values():
         for numbers in filter(None, (report[f"from {sender}"] for sender in hosts.reports)):
             assert numbers == list(range(numbers[0], numbers[-1] + 1))
+    check_that_each_call_ran_once(hosts)
     return hosts
+
+
+def check_that_each_call_ran_once(hosts):
+    """Compare the responses that callers got with the runs that the handlers reported."""
+    assert sorted(hosts.all("doubled")) == sorted(hosts.written(hosts.reports))
+    for name, report in hosts.reports.items():
+        assert sorted(hosts.all(f"reversed for {name}")) == report["large call"]
 
 
 def test_an_upgrade_and_a_rollback_under_traffic_lose_nothing(tmp_path):
@@ -115,6 +127,18 @@ def test_an_upgrade_and_a_rollback_under_traffic_lose_nothing(tmp_path):
 
 def test_an_upgrade_from_0_7_and_a_rollback_keep_the_expiring_keys_too(tmp_path):
     hosts = upgrade_and_roll_back("731bfc7", tmp_path)
+    check_that_the_stores_have_all_expiring_keys(hosts)
+
+
+def test_an_upgrade_from_0_8_and_a_rollback_lose_nothing_and_repeat_nothing(tmp_path):
+    hosts = upgrade_and_roll_back("eeae6e2", tmp_path)
+    check_that_the_stores_have_all_expiring_keys(hosts)
+    deployed = ["0.8.0"] * 3 + [VERSION] * 3 + ["0.8.0"] * 3
+    assert hosts.all("version") == [*deployed, "0.8.0", VERSION]
+
+
+def check_that_the_stores_have_all_expiring_keys(hosts):
+    """Check what the last two members read, each of which ran alone."""
     *deployed, old_alone, new_alone = hosts.reports
     assert set(hosts.reports[old_alone]["tokens"][0]) == set(hosts.written(deployed))
     assert set(hosts.reports[new_alone]["tokens"][0]) == set(hosts.written([*deployed, old_alone]))

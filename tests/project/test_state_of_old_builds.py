@@ -9,6 +9,7 @@ import pytest
 from tests.project.mixed import HOST, PATIENCE, unpack
 from tests.project.old_members import old_member
 from trio_gossip import start_member
+from trio_gossip._util.version import VERSION
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
@@ -16,7 +17,8 @@ LONG = "x" * 5000
 
 
 @pytest.fixture(
-    scope="module", params=["c75463d", "ceea515", "c5995c5", "b6d79b4", "6fd2cc7", "731bfc7"]
+    scope="module",
+    params=["c75463d", "ceea515", "c5995c5", "b6d79b4", "6fd2cc7", "731bfc7", "eeae6e2"],
 )
 def code(request, tmp_path_factory):
     return unpack(request.param, tmp_path_factory.mktemp("old"))
@@ -62,6 +64,7 @@ def test_a_member_is_ready_beside_a_build_without_state_and_leaves_its_keys_ther
         ("7aa067c", "0.5"),
         ("6fd2cc7", "0.6"),
         ("731bfc7", "0.7"),
+        ("eeae6e2", "0.8"),
     ],
 )
 def test_members_shows_the_version_of_an_older_member(commit, version, tmp_path_factory):
@@ -74,3 +77,4 @@ def test_members_shows_the_version_of_an_older_member(commit, version, tmp_path_
             done = subprocess.run(command, capture_output=True, check=True, timeout=PATIENCE)
     shown = {each["name"]: each["version"] for each in json.loads(done.stdout)["members"]}
     assert shown["old"] == version
+    assert shown["new"] == VERSION.rpartition(".")[0]

@@ -147,7 +147,7 @@ def test_state_converges_after_a_rolling_update(tmp_path_factory):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("commit", [OLD[:7], BETWEEN, "c5995c5", "6fd2cc7", "731bfc7"])
+@pytest.mark.parametrize("commit", [OLD[:7], BETWEEN, "c5995c5", "6fd2cc7", "731bfc7", "eeae6e2"])
 def test_a_write_that_gossip_loses_is_repaired_between_versions(commit, tmp_path, monkeypatch):
     """Gossip never carries the key ``unheard``; see ``reporting_member.py``."""
     monkeypatch.setenv("MEMBER_SETTINGS", '{"push_pull_interval": 2.0}')
