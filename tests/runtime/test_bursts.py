@@ -123,6 +123,56 @@ async def test_what_a_burst_has_left_is_not_sent_once_the_key_is_revoked():
             await ours.send_unsent(WRITE_BYTES)
 
 
+async def test_a_stream_that_is_closed_within_a_burst_is_cut_off_and_does_not_look_forged():
+    async with connected() as (ours, theirs, nursery):
+        assert ours.send_burst_nowait(DATA[:BURST_BYTES]) == b""
+        async with trio.open_nursery() as sending:
+            sending.start_soon(ours.send_unsent, WRITE_BYTES)
+            await wait_all_tasks_blocked()
+            sending.cancel_scope.cancel()
+        nursery.start_soon(ours.aclose)
+        with pytest.raises(trio.BrokenResourceError, match="cut off"):
+            await theirs.receive_some()
+
+
+async def test_a_lone_batch_of_many_bursts_is_not_encrypted_at_once():
+    async with connected() as (ours, _, nursery):
+        channel = await pumping(nursery, ours, [])
+        channel.has_lone_batch = lambda: True
+        channel.send(DATA)
+        assert ours.unsent_bytes <= BURST_BYTES
+
+
+async def test_other_tasks_run_between_the_bursts_of_a_stream_that_takes_everything(nursery):
+    stream = EagerStream()
+    (await pumping(nursery, stream, [])).send(DATA)
+    sizes = {0}
+    while len(stream.sent) < len(DATA):
+        await trio.lowlevel.checkpoint()
+        sizes.add(len(stream.sent))
+    assert len(sizes) >= 4
+
+
+@pytest.mark.parametrize("is_encrypted", [False, True])
+async def test_nothing_overtakes_the_surplus_that_a_programs_own_stream_holds(
+    nursery, is_encrypted
+):
+    inner = EagerStream()
+    inner.descriptor = lambda: 7
+    inner.ready = b"bytes that follow those of `incoming`"
+    stream = inner
+    data = HEADER.pack(MESSAGE, 0, 0, len(DATA)) + DATA
+    if is_encrypted:
+        peer = StreamSealer(Keyring([K1]), accepted=False)
+        inner.incoming.put_data(peer.outgoing)
+        stream = encrypted(inner, Keyring([K1]), accepted=True)
+        await stream.do_handshake()
+        peer.feed_untrusted(inner.take_sent())
+        data = peer.seal(data)
+    inner.incoming.put_data(data)
+    assert (await pumping(nursery, stream, [])).bodies.receive_nowait() == DATA
+
+
 async def test_a_burst_is_not_encrypted_with_a_revoked_key_or_by_a_forked_child(monkeypatch):
     ring = Keyring([K1])
     burst = DATA[:BURST_BYTES]
@@ -159,12 +209,11 @@ async def test_a_programs_own_stream_gets_bytes_of_one_record_at_a_time(nursery)
     assert peer.feed_untrusted(b"".join(writes))[HEADER.size :] == DATA
 
 
-def test_a_wrapper_that_passes_attributes_on_is_not_bypassed():
-    stream = encrypted(EagerStream(), Keyring([K1]), accepted=True)
-
+async def test_a_wrapper_that_passes_attributes_on_is_not_bypassed():
     class Wrapper:
         def __getattr__(self, name):
             return getattr(stream, name)
 
-    assert as_burst_stream(stream) is stream
-    assert as_burst_stream(Wrapper()) is None
+    async with connected() as (stream, *_):
+        assert as_burst_stream(stream) is stream
+        assert as_burst_stream(Wrapper()) is None

@@ -17,6 +17,11 @@ class BurstStream(Protocol):
     """A stream that buffers in both directions."""
 
     @property
+    def is_on_socket(self) -> bool:
+        """Return whether it wraps a plain socket. The other methods are only for such a stream."""
+        ...
+
+    @property
     def unsent_bytes(self) -> int:
         """Return the number of bytes that a write without blocking has left in the stream."""
         ...
@@ -35,4 +40,7 @@ class BurstStream(Protocol):
 
 def as_burst_stream(stream: object) -> BurstStream | None:
     """Return a stream if it has these methods itself, and not through a stream that it wraps."""
-    return cast("BurstStream", stream) if hasattr(type(stream), "send_burst_nowait") else None
+    if not hasattr(type(stream), "send_burst_nowait"):
+        return None
+    bursts = cast("BurstStream", stream)
+    return bursts if bursts.is_on_socket else None

@@ -113,7 +113,9 @@ class Pump:
         channel = self._channel
         if not channel.is_writing and channel.has_lone_batch():
             channel.is_writing = True  # first, since taking a batch may queue a further frame
-            self._rest = self._send(channel.data_to_send())
+            data = channel.data_to_send()
+            # The items of many streams can make a batch of any size, which must not hold the loop.
+            self._rest = self._send(data) if len(data) <= BURST_BYTES else data
             if self._rest is None:
                 channel.is_writing = False
                 return
@@ -210,7 +212,9 @@ class Pump:
         # An empty rest gets one pass too: the stream may have an error or buffered bytes pending.
         for start in range(0, max(len(data), 1), WRITE_BYTES):
             part: bytes | None = data[start : start + WRITE_BYTES]
-            if part and start:  # the stream has already declined the first part
+            # The first part of each burst goes through `send_all`, which lets other tasks run.
+            is_within_burst = start % BURST_BYTES != 0
+            if part and is_within_burst:
                 part = self._send(part)
             if part is not None:
                 with trio.fail_after(seconds):
@@ -253,14 +257,17 @@ class Pump:
         """
         channel = self._channel
         poller = current_poller()
-        descriptor = stream_descriptor(stream)
+        descriptor = -1 if poller is None else stream_descriptor(stream)
+        # Any other stream may hold a surplus, which its `receive_nowait` would overtake.
+        is_socket = type(stream) is trio.SocketStream and stream_descriptor(stream) >= 0
+        may_read_on = is_socket or self._bursts is not None
         on_readable = partial(copy_context().run, self._read_nowait)
         try:
             while data := await receive_next(stream, self._read_size()):
                 self.reads += 1
                 channel.receive_data(data)
                 del data  # an idle reader must not hold it
-                if channel.missing > self._read_bytes and descriptor >= 0:
+                if may_read_on and channel.missing > self._read_bytes:
                     self._read_rest_of_frame()
                 while channel.unsent_frames > self._unsent_max:
                     await self._sent.park()

@@ -1,6 +1,7 @@
 """Long payloads, however their bytes are split between reads."""
 
 import random
+import tracemalloc
 
 import pytest
 
@@ -59,6 +60,25 @@ def test_a_chunk_beyond_the_announced_size_is_refused_before_its_data_arrives():
     client = calling(ONE)
     with pytest.raises(DecodeError):
         client.receive_data(encoded([header(ONE, 199_999), Piece(ONE, DATA)])[:100])
+
+
+def test_a_few_bytes_do_not_allocate_the_size_that_they_announce():
+    client = calling(ONE)
+    data = encoded([header(ONE, 1_000_000), Piece(ONE, b"x")])
+    tracemalloc.start()
+    try:
+        client.receive_data(data)
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak < 500_000
+
+
+def test_a_payload_outgrows_what_its_first_chunk_has_reserved():
+    client = calling(ONE)
+    frames = [header(ONE, 200_000), Piece(ONE, DATA[:10]), Piece(ONE, DATA[10:])]
+    client.receive_data(encoded(frames))
+    assert client.results == {ONE: DATA}
 
 
 def test_the_rest_of_a_chunk_is_skipped_if_its_call_is_cancelled_meanwhile():
