@@ -115,7 +115,7 @@ class BaseCall(Generic[Request, Response_co]):
 
 @exported_from("trio_gossip")
 class Call(BaseCall[Request, Response_co]):
-    """The declaration of a call, which takes the place of a handler's name; see :doc:`calls`.
+    """A handler's name and types. Pass it where you would pass the name; see :doc:`calls`.
 
     Args:
         name: The handler's name.
@@ -203,7 +203,7 @@ class _Template:
 
 @exported_from("trio_gossip")
 class Topic(_Template, Generic[Value]):
-    """The declaration of a topic, which takes the place of its name; see :doc:`pubsub`.
+    """A topic's name and type. Pass it where you would pass the name; see :doc:`pubsub`.
 
     Args:
         name: The topic's name. It may have variable parts, as in ``"moves/{room}"``.
@@ -216,7 +216,7 @@ class Topic(_Template, Generic[Value]):
 
 @exported_from("trio_gossip")
 class SharedValue(_Template, Generic[Value, Read_co]):
-    """The declaration of a key of :attr:`Cluster.shared`, which takes the place of its name.
+    """The name, type and default of a key of :attr:`Cluster.shared`, to pass as that key.
 
     Its type parameters are what is written and what is read, which without a default may be None.
 
