@@ -143,6 +143,22 @@ async def test_a_lone_batch_of_many_bursts_is_not_encrypted_at_once():
         assert ours.unsent_bytes <= BURST_BYTES
 
 
+async def test_a_record_that_is_queued_while_a_batch_is_taken_follows_that_batch(nursery):
+    stream = EagerStream()
+    channel = await pumping(nursery, stream, [])
+
+    def take_and_queue():
+        del channel.data_to_send
+        batch = channel.data_to_send()
+        channel.send(b"second")
+        return batch
+
+    channel.data_to_send = take_and_queue
+    channel.send(b"first")
+    await wait_all_tasks_blocked()
+    assert stream.sent.index(b"first") < stream.sent.index(b"second")
+
+
 async def test_other_tasks_run_between_the_bursts_of_a_stream_that_takes_everything(nursery):
     stream = EagerStream()
     (await pumping(nursery, stream, [])).send(DATA)

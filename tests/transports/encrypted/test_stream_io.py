@@ -144,3 +144,11 @@ async def test_closing_a_stream_with_a_revoked_key_is_neither_a_reset_nor_a_faul
 async def test_a_closed_inner_stream_is_not_blamed_on_the_key(ends):
     await ends.inner.aclose()
     await fails_with(trio.ClosedResourceError, ends.stream.receive_some)
+
+
+@pytest.mark.parametrize("end", ["send_eof", "aclose", "abort"])
+async def test_nothing_is_sent_without_waiting_after_the_end(ends, end):
+    await getattr(ends.stream, end)()
+    ends.inner.take_sent()
+    assert ends.stream.send_nowait(b"late") == b"late"
+    assert not ends.inner.sent
