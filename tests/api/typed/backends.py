@@ -47,7 +47,10 @@ async def get(result):
     ]
 )
 def run(request, monkeypatch):
-    """Return a function that runs a scene with two members, of which ``b`` handles moves."""
+    """Return a function that runs a scene with two members, of which ``b`` handles moves.
+
+    With threads, it sets ``IS_BLOCKING`` in the test's module.
+    """
 
     async def with_tasks(scene):
         async with AsyncExitStack() as stack:
@@ -57,7 +60,7 @@ def run(request, monkeypatch):
             await scene(a, b)
 
     def with_threads(scene):
-        monkeypatch.setitem(globals(), "IS_BLOCKING", True)
+        monkeypatch.setitem(vars(request.module), "IS_BLOCKING", True)
         with ExitStack() as stack:
             options = {"bind": "127.0.0.1:0", "leave_linger": 0}
             b = stack.enter_context(start_member("b", tags={"is": "b"}, **options))
