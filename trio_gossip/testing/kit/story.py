@@ -4,8 +4,6 @@ The sentences name handlers, jobs, topics and keys, and the types of errors. The
 payload, a value or an error's message.
 """
 
-# pyright: reportPrivateUsage=false
-
 from __future__ import annotations
 
 import logging
