@@ -9,7 +9,7 @@ import pytest
 from tests.cli.certificate_files import write_member
 from trio_gossip import LocalProtocolError, Present, open_member, start_member
 from trio_gossip._api.blocking import presence
-from trio_gossip.services._presence import tables
+from trio_gossip.services._presence import service, tables
 from trio_gossip_transports import Keyring
 
 pytestmark = pytest.mark.sockets
@@ -77,7 +77,11 @@ def test_with_threads_errors_are_raised_in_the_caller(monkeypatch):
 
 @pytest.mark.long
 @pytest.mark.parametrize("protection", ["keys", "tls"])
-def test_entries_arrive_by_datagram_and_by_stream_with_keys_and_with_tls(protection, tmp_path):
+def test_entries_arrive_by_datagram_and_by_stream_with_keys_and_with_tls(
+    protection, tmp_path, monkeypatch
+):
+    # On a busy machine, a retry by datagram would overtake the stream with a part of the entries.
+    monkeypatch.setattr(service, "RETRY_SECONDS", (5.0, 5.0))
     key = bytes(range(32))
 
     def start(name, *seeds):
