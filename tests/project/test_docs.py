@@ -239,6 +239,7 @@ def shown_limits(page: str) -> list[str]:
 
 
 @pytest.mark.long
+@pytest.mark.lint
 def test_every_limit_in_the_code_is_listed_once_on_the_limits_page():
     modules = shown_limits("limits.rst")
     for name in bounds.limits():
@@ -267,6 +268,8 @@ def test_max_settings_constants_and_caches_are_recognized_as_limits():
     assert caches <= set(known)
 
 
+@pytest.mark.long
+@pytest.mark.lint
 def test_the_common_limits_exist_and_have_descriptions():
     names = shown_limits("tuning.rst")
     assert names
@@ -304,6 +307,7 @@ def test_every_limit_in_the_pages_exists_in_the_code():
 
 
 @pytest.mark.long
+@pytest.mark.lint
 def test_lookup_of_an_unknown_limit_or_counter_fails():
     with pytest.raises(LookupError):
         bounds.bound("trio_gossip.engine._detector.responder.NO_SUCH_MAX")
@@ -328,6 +332,8 @@ def test_every_counter_in_the_pages_exists_in_the_code():
         assert bounds.is_counter(name), name
 
 
+@pytest.mark.long
+@pytest.mark.lint
 def test_every_engine_counter_is_described_on_the_limits_page():
     plain = {name for name in bounds.counters() if "{}" not in name}
     assert plain, "no counters were found in the code"
@@ -335,6 +341,8 @@ def test_every_engine_counter_is_described_on_the_limits_page():
     assert set(re.findall(r"counters-table:: (\w+)", LIMITS)) == set(bounds.meanings())
 
 
+@pytest.mark.long
+@pytest.mark.lint
 def test_every_counter_named_after_a_failure_reason_has_a_description():
     codec = bounds.decode_reasons()
     of_packets = codec - {"frame_length", "unknown_frame", "frames_too_small", "dead"}
@@ -348,6 +356,8 @@ def test_every_counter_named_after_a_failure_reason_has_a_description():
     assert expected <= set(counter_descriptions())
 
 
+@pytest.mark.long
+@pytest.mark.lint
 def test_limits_named_in_counter_descriptions_exist_and_are_unambiguous():
     for counter, meaning in counter_descriptions().items():
         for named in re.findall(r"``((?:\w+\.)*[A-Z_]+)``", meaning):
