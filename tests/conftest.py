@@ -19,6 +19,7 @@ from trio.testing import MockClock
 from tests.own_network import can_have_own_network, enter_own_network
 from tests.runtime.world import World
 from tests.soak_histories import parametrize_history
+from tests.socket_folders import short_folder
 from trio_gossip.testing.plugin import _mark_run
 from trio_gossip.testing.scheduling import repeatable_scheduling
 
@@ -122,6 +123,13 @@ def pytest_collection_modifyitems(items):
         on_sockets = item.get_closest_marker("sockets") is not None
         if is_async and not on_sockets and item.path.parent in ON_VIRTUAL_TIME:
             item.add_marker(pytest.mark.trio(run=run_on_virtual_time), append=False)
+
+
+@pytest.fixture
+def socket_folder():
+    """Provide a temporary folder whose path is short enough for Unix sockets."""
+    with short_folder() as folder:
+        yield folder
 
 
 @pytest.fixture

@@ -56,7 +56,7 @@ def hosts(count, addresses=None):
         for _ in range(count + 1):
             made.append(Host())
             if not made[-1].is_ready:
-                pytest.skip("this machine does not allow creating network namespaces")
+                pytest.skip("needs root, to create network namespaces")
         switch, *found = made
         switch.ip("link add switch type bridge")
         switch.ip("link set switch up")

@@ -17,8 +17,8 @@ class TestUnix(TransportContract):
 
     @pytest.fixture(autouse=True)
     def make_folder(self):
-        # A socket's path is limited to about 100 bytes, which tmp_path can exceed.
-        with tempfile.TemporaryDirectory() as self.folder:
+        # A socket's path is limited to about 100 bytes, which tmp_path and TMPDIR can exceed.
+        with tempfile.TemporaryDirectory(dir="/tmp") as self.folder:
             yield
 
     async def open_transport(self, name):

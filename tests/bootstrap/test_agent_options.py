@@ -157,8 +157,8 @@ async def test_the_snapshot_and_a_monitor_do_not_count_as_readers_of_messages(tm
             assert not subscriptions.has_room()
 
 
-async def test_the_leave_command_ends_the_membership_but_not_the_program(tmp_path):
-    path = tmp_path / "b.sock"
+async def test_the_leave_command_ends_the_membership_but_not_the_program(socket_folder):
+    path = socket_folder / "b.sock"
     async with (
         open_member("a", HERE, **QUICK) as a,
         open_member("b", HERE, join=[a.local.address], control=path, **QUICK) as b,
@@ -183,8 +183,8 @@ async def test_each_worker_on_a_host_has_its_own_control_socket(tmp_path, monkey
 
 
 @pytest.mark.long
-def test_a_cli_command_reaches_a_member_in_a_thread(tmp_path):
-    path = tmp_path / "a.sock"
+def test_a_cli_command_reaches_a_member_in_a_thread(tmp_path, socket_folder):
+    path = socket_folder / "a.sock"
     with start_member("a", HERE, control=path, **tls(tmp_path, "a"), **QUICK) as a:
         command = [sys.executable, "-m", "trio_gossip", "info", "--json", "--control", str(path)]
         info = json.loads(subprocess.check_output(command, timeout=60))
@@ -193,12 +193,12 @@ def test_a_cli_command_reaches_a_member_in_a_thread(tmp_path):
 
 
 @pytest.mark.long
-def test_the_control_server_is_imported_only_when_used_and_needs_no_extra(tmp_path):
+def test_the_control_server_is_imported_only_when_used_and_needs_no_extra(socket_folder):
     program = """
 import sys, trio_gossip
 def loaded(): return {"trio_gossip._control", "trio_gossip.cli", "click", "rich"} & {*sys.modules}
 with trio_gossip.start_member("a", "127.0.0.1:0"): print(*loaded())
 with trio_gossip.start_member("a", "127.0.0.1:0", control=sys.argv[1]): print(*loaded())
 """
-    command = [sys.executable, "-c", program, str(tmp_path / "a.sock")]
+    command = [sys.executable, "-c", program, str(socket_folder / "a.sock")]
     assert subprocess.check_output(command, timeout=60) == b"\ntrio_gossip._control\n"

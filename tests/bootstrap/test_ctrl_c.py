@@ -109,7 +109,7 @@ def security(kind, folder, name, key):
 
 @pytest.mark.long
 @pytest.mark.parametrize("kind", ["keyring", "tls"])
-async def test_every_task_of_a_busy_member_is_protected(kind, tmp_path):
+async def test_every_task_of_a_busy_member_is_protected(kind, tmp_path, socket_folder):
     key = Key.generate()
 
     def member(name, **options):
@@ -118,7 +118,7 @@ async def test_every_task_of_a_busy_member_is_protected(kind, tmp_path):
             HERE,
             store=tmp_path / f"{name}.db",
             snapshot=tmp_path / f"{name}.snapshot",
-            control=tmp_path / f"{name}.sock",
+            control=socket_folder / f"{name}.sock",
             http=HERE,
             tags={"role": "echo"},
             **security(kind, tmp_path, name, key),
@@ -128,7 +128,7 @@ async def test_every_task_of_a_busy_member_is_protected(kind, tmp_path):
 
     with watching_tasks() as (protected, unprotected), trio.fail_after(PATIENCE):
         async with member("a") as a, member("b", join=[a.local.address]) as b:
-            await keep_busy(a, b, tmp_path)
+            await keep_busy(a, b, socket_folder)
     assert not unprotected
     parts = ["driver", "join", "rpc", "jobs", "topics", "store", "snapshot", "_control", "web"]
     if kind == "tls":

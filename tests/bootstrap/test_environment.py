@@ -6,7 +6,6 @@ import re
 import socket
 import subprocess
 import sys
-import tempfile
 from pathlib import Path
 
 import pytest
@@ -213,12 +212,13 @@ def test_a_name_with_an_unknown_placeholder_is_refused(export, name):
 
 
 @pytest.mark.sockets
-async def test_a_tilde_is_expanded_for_the_snapshot_and_the_control_socket(export, monkeypatch):
-    with tempfile.TemporaryDirectory() as home:  # tmp_path may be too long for a socket
-        monkeypatch.setenv("HOME", home)
-        export(SNAPSHOT="~/members", CONTROL="~/control")
-        async with open_member("a", HERE, env=True, **QUICK):
-            assert await trio.Path(home, "control").is_socket()
+async def test_a_tilde_is_expanded_for_the_snapshot_and_the_control_socket(
+    export, monkeypatch, socket_folder
+):
+    monkeypatch.setenv("HOME", str(socket_folder))
+    export(SNAPSHOT="~/members", CONTROL="~/control")
+    async with open_member("a", HERE, env=True, **QUICK):
+        assert await trio.Path(socket_folder, "control").is_socket()
 
 
 @pytest.mark.sockets

@@ -37,7 +37,7 @@ AS_PROCESS_1 = ["unshare", "--pid", "--fork", "--mount-proc", "--kill-child"]
 needs_containers = pytest.mark.skipif(
     shutil.which("unshare") is None
     or subprocess.run([*AS_PROCESS_1, "true"], check=False).returncode,
-    reason="needs unshare, and permission to use it",
+    reason="needs unshare, and root to create a PID namespace",
 )
 
 

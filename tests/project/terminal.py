@@ -15,11 +15,11 @@ import sys
 import threading
 import time
 from contextlib import ExitStack, suppress
-from tempfile import TemporaryDirectory
 from urllib.error import HTTPError, URLError
 from urllib.request import ProxyHandler, Request, build_opener
 
 from tests.project.files import ROOT
+from tests.socket_folders import short_folder
 
 PATIENCE = 60.0
 """Timeout in seconds for every wait."""
@@ -85,7 +85,7 @@ class Terminal(ExitStack):
         super().__init__()
         self.folder = folder
         # A short directory of its own for control sockets, whose paths are limited.
-        runtime = self.enter_context(TemporaryDirectory())
+        runtime = str(self.enter_context(short_folder()))
         self._variables = {"HOME": str(folder), "XDG_RUNTIME_DIR": runtime, "TMPDIR": runtime}
         self.host = ".".join(["127", *map(str, random.SystemRandom().choices(range(2, 255), k=3))])
 

@@ -266,9 +266,9 @@ def read(address: str, token: str = "") -> str:
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_the_agent_serves_health_checks_without_a_token(monkeypatch, tmp_path):
+async def test_the_agent_serves_health_checks_without_a_token(monkeypatch, socket_folder):
     monkeypatch.setenv(TOKEN, SECRET)
-    control = str(tmp_path / "a.sock")
+    control = str(socket_folder / "a.sock")
     async with agent("a", "--http", "127.0.0.1:0", "--control", control):
         info = await in_thread(run_to_end, "info", "--json", "--control", control)
         address = json.loads(info.stdout)["http"]
@@ -362,8 +362,10 @@ async def metrics_with_a_map_and_a_call():
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_an_agent_exposes_the_metrics_used_by_the_alerts_and_dashboard(tmp_path, secrets):
-    control = str(tmp_path / "a.sock")
+async def test_an_agent_exposes_the_metrics_used_by_the_alerts_and_dashboard(
+    socket_folder, secrets
+):
+    control = str(socket_folder / "a.sock")
     options = ["--http", "127.0.0.1:0", "--control", control, "--keyring", "cluster.keys"]
     options += ["--tls-cert", "member.pem", "--tls-key", "member.key", "--tls-ca", "ca.pem"]
     options += ["--quorum", "127.0.0.1"]
@@ -390,8 +392,8 @@ async def test_an_agent_exposes_the_metrics_used_by_the_alerts_and_dashboard(tmp
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_the_health_check_ignores_the_http_proxy(tmp_path):
-    control = str(tmp_path / "a.sock")
+async def test_the_health_check_ignores_the_http_proxy(socket_folder):
+    control = str(socket_folder / "a.sock")
     kind, program, *rest = yaml.safe_load(text("compose.yaml"))["x-member"]["healthcheck"]["test"]
     assert (kind, program) == ("CMD", "python")
     with socket.socket() as closed_port:

@@ -11,7 +11,9 @@ from tests.own_network import can_have_own_network, enter_own_network
 
 pytestmark = [
     pytest.mark.sockets,
-    pytest.mark.skipif(not can_have_own_network(), reason="needs network namespaces"),
+    pytest.mark.skipif(
+        not can_have_own_network(), reason="needs root and iproute2, for namespaces"
+    ),
 ]
 
 

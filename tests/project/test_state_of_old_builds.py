@@ -67,8 +67,10 @@ def test_a_member_is_ready_beside_a_build_without_state_and_leaves_its_keys_ther
         ("eeae6e2", "0.8"),
     ],
 )
-def test_members_shows_the_version_of_an_older_member(commit, version, tmp_path_factory):
-    control = tmp_path_factory.mktemp("control") / "s"  # the path of a Unix socket must be short
+def test_members_shows_the_version_of_an_older_member(
+    commit, version, tmp_path_factory, socket_folder
+):
+    control = socket_folder / "new.sock"
     command = [sys.executable, "-m", "trio_gossip", "members", "--json", "--control", control]
     with old_member(unpack(commit, tmp_path_factory.mktemp("old"))) as (old, _):
         seeds = [f"{HOST}:{old.port}"]

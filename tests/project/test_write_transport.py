@@ -7,7 +7,6 @@ import queue
 import shutil
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from contextlib import ExitStack
@@ -26,40 +25,33 @@ NAMES = ["asyncio", "threads", "trio"]
 ENVIRONMENT = {"PYTHONPATH": os.pathsep.join(map(str, [ROOT, ROOT / "transports", EXAMPLES]))}
 
 
-@pytest.fixture
-def folder():
-    """A folder whose path is short enough for a socket."""
-    with tempfile.TemporaryDirectory() as name:
-        yield Path(name)
-
-
-def test_the_transport_passes_the_suite_without_plugins_or_configuration(folder):
-    shutil.copy(EXAMPLES / "test_unix_transport.py", folder)
+def test_the_transport_passes_the_suite_without_plugins_or_configuration(socket_folder):
+    shutil.copy(EXAMPLES / "test_unix_transport.py", socket_folder)
     environment = {**os.environ, **ENVIRONMENT, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     command = [sys.executable, "-m", "pytest", "-q", "-W", "error"]
     done = subprocess.run(
-        command, cwd=folder, env=environment, capture_output=True, text=True, timeout=300
+        command, cwd=socket_folder, env=environment, capture_output=True, text=True, timeout=300
     )
     assert done.returncode == 0, done.stdout
     assert "77 passed, 3 skipped" in done.stdout
     assert "77 passed, 3 skipped" in (ROOT / "docs" / "write_transport.rst").read_text()
 
 
-async def test_a_live_transport_keeps_its_files_and_a_closed_one_leaves_none(folder):
-    async with await open_unix_transport(folder / "a"):
+async def test_a_live_transport_keeps_its_files_and_a_closed_one_leaves_none(socket_folder):
+    async with await open_unix_transport(socket_folder / "a"):
         with pytest.raises(OSError, match=os.strerror(errno.EADDRINUSE)):
-            await open_unix_transport(folder / "a")
-        assert len(os.listdir(folder)) == 2
-    assert os.listdir(folder) == []
+            await open_unix_transport(socket_folder / "a")
+        assert len(os.listdir(socket_folder)) == 2
+    assert os.listdir(socket_folder) == []
 
 
-def test_two_fastapi_applications_find_each_other(folder, monkeypatch):
+def test_two_fastapi_applications_find_each_other(socket_folder, monkeypatch):
     fastapi = pytest.importorskip("fastapi")
     from fastapi.testclient import TestClient
     from unix_app import app, lifespan
 
-    monkeypatch.chdir(folder)
-    (folder / "sockets").mkdir()
+    monkeypatch.chdir(socket_folder)
+    (socket_folder / "sockets").mkdir()
     Keyring([Key.generate()]).save("cluster.keys")
     monkeypatch.setenv("MEMBER", "a")
     with TestClient(fastapi.FastAPI(lifespan=lifespan)):
@@ -117,12 +109,12 @@ class Processes:
             self.wait_for(lambda report: report == expected)
 
 
-def test_three_processes_survive_a_key_rotation_and_kills_under_calls(folder):
+def test_three_processes_survive_a_key_rotation_and_kills_under_calls(socket_folder):
     key = Key.generate()
     with ExitStack() as stack:
-        members = Processes(folder, stack)
+        members = Processes(socket_folder, stack)
         for name in NAMES:
-            Keyring([key]).save(folder / f"{name}.keys")
+            Keyring([key]).save(socket_folder / f"{name}.keys")
             members.start(name)
         members.wait_until_all_answer()
         members.failures.clear()  # a member can be called before it has its handler

@@ -411,8 +411,10 @@ async def three_agents(folder, options_of):
 
 @pytest.mark.long
 @pytest.mark.parametrize("mode", ["plain", "sealed", "tls"])
-async def test_sigkill_is_reported_as_a_failure_and_sigterm_as_a_leave(mode, tmp_path):
-    async with three_agents(tmp_path, lambda name: (security(mode, tmp_path, name), {})) as started:
+async def test_sigkill_is_reported_as_a_failure_and_sigterm_as_a_leave(mode, socket_folder):
+    async with three_agents(
+        socket_folder, lambda name: (security(mode, socket_folder, name), {})
+    ) as started:
         (a, b, c), _ = started
         c.process.kill()
         failures = [await other.member_event("member_failed", "c") for other in (a, b)]
@@ -428,7 +430,9 @@ async def test_sigkill_is_reported_as_a_failure_and_sigterm_as_a_leave(mode, tmp
 
 
 @pytest.mark.slow
-async def test_repeatedly_dropping_all_tcp_traffic_causes_no_false_failure(tmp_path, monkeypatch):
+async def test_repeatedly_dropping_all_tcp_traffic_causes_no_false_failure(
+    socket_folder, monkeypatch
+):
     monkeypatch.syspath_prepend(str(ROOT / "benchmarks"))
     namespaces = importlib.import_module("detection.namespaces")
     try:
@@ -441,7 +445,7 @@ async def test_repeatedly_dropping_all_tcp_traffic_causes_no_false_failure(tmp_p
         return ["--bind", f"{host.address}:0"], {"prefix": host.prefix}
 
     with namespaces.Network(3) as network:
-        async with three_agents(tmp_path, options_of) as (agents, sockets):
+        async with three_agents(socket_folder, options_of) as (agents, sockets):
             for _ in range(2):
                 await wait_agent_lifelines(sockets)
                 network.drop(["ip protocol tcp"])

@@ -29,18 +29,25 @@ def fingerprints(path):
 
 
 @asynccontextmanager
-async def three_agents(tmp_path):
+async def three_agents(socket_folder):
     """Start agents a, b and c with a shared key, each with a certificate and a control socket."""
-    first = await command("keygen", "--out", tmp_path / "first.keys")
+    first = await command("keygen", "--out", socket_folder / "first.keys")
     assert first.exit_code == 0, first.stderr
     async with AsyncExitStack() as stack:
         agents, address = [], None
         for name in "abc":
-            ring = tmp_path / f"{name}.keys"
-            ring.write_bytes((tmp_path / "first.keys").read_bytes())
+            ring = socket_folder / f"{name}.keys"
+            ring.write_bytes((socket_folder / "first.keys").read_bytes())
             ring.chmod(0o600)
-            files = write_member(tmp_path, name)
-            options = ["--keyring", ring, "--label", "test", "--control", tmp_path / f"{name}.sock"]
+            files = write_member(socket_folder, name)
+            options = [
+                "--keyring",
+                ring,
+                "--label",
+                "test",
+                "--control",
+                socket_folder / f"{name}.sock",
+            ]
             options += ["--tls-cert", files.certificate, "--tls-key", files.key]
             options += ["--tls-ca", files.ca, *(["--join", address] if address else [])]
             started, bound = await stack.enter_async_context(agent(name, *map(str, options)))
@@ -52,11 +59,11 @@ async def three_agents(tmp_path):
 
 
 @pytest.mark.long
-async def test_the_keys_of_a_cluster_are_changed_from_the_command_line(tmp_path):
-    async with three_agents(tmp_path) as (a, b, c):
-        (old,) = fingerprints(tmp_path / "a.keys")
+async def test_the_keys_of_a_cluster_are_changed_from_the_command_line(socket_folder):
+    async with three_agents(socket_folder) as (a, b, c):
+        (old,) = fingerprints(socket_folder / "a.keys")
         made = await command("keygen")
-        sockets = {name: ("--control", tmp_path / f"{name}.sock") for name in "abc"}
+        sockets = {name: ("--control", socket_folder / f"{name}.sock") for name in "abc"}
 
         async def check(expected, report):
             assert report["error"] is None
@@ -64,7 +71,9 @@ async def test_the_keys_of_a_cluster_are_changed_from_the_command_line(tmp_path)
             assert {each["name"]: each["keys"] for each in members} == dict.fromkeys(
                 "abc", expected
             )
-            assert [fingerprints(tmp_path / f"{name}.keys") for name in "abc"] == [expected] * 3
+            assert [fingerprints(socket_folder / f"{name}.keys") for name in "abc"] == [
+                expected
+            ] * 3
 
         await check([old], await run_json("keys", "list", *sockets["a"]))
         # Pass the key through a pipe, because every user can see command-line arguments.
@@ -93,16 +102,16 @@ async def test_the_keys_of_a_cluster_are_changed_from_the_command_line(tmp_path)
 
 
 @pytest.mark.long
-async def test_info_reload_and_leave_commands_work_on_a_tls_agent(tmp_path):
-    files = write_member(tmp_path, "a")
+async def test_info_reload_and_leave_commands_work_on_a_tls_agent(socket_folder):
+    files = write_member(socket_folder, "a")
     tls = ["--tls-cert", files.certificate, "--tls-key", files.key, "--tls-ca", files.ca]
-    path = tmp_path / "a.sock"
+    path = socket_folder / "a.sock"
     async with agent("a", *tls, "--control", str(path)) as (a, address):
         info = await run_json("info", "--control", path)
         assert info["member"]["name"] == "a"
         assert info["bound"] == address
         assert info["pid"] == a.process.pid
-        write_member(tmp_path, "a", leaf=issued("a", last=99))
+        write_member(socket_folder, "a", leaf=issued("a", last=99))
         until = (await run_json("reload", "--control", path))["until"]
         assert until > info["security"]["certificate_until"]
         assert (await run_json("leave", "--control", path)) == {"acked": 0}
@@ -112,13 +121,13 @@ async def test_info_reload_and_leave_commands_work_on_a_tls_agent(tmp_path):
 
 
 @pytest.mark.long
-async def test_a_cluster_with_tls_packets_works_without_udp(tmp_path):
+async def test_a_cluster_with_tls_packets_works_without_udp(socket_folder):
     options = {}
     for name in "ab":
-        files = write_member(tmp_path, name)
+        files = write_member(socket_folder, name)
         options[name] = ["--tls-cert", files.certificate, "--tls-key", files.key]
         options[name] += ["--tls-ca", files.ca, "--tls-packets"]
-    control = ["--control", str(tmp_path / "a.sock")]
+    control = ["--control", str(socket_folder / "a.sock")]
     async with (
         agent("a", *options["a"], *control) as (a, address),
         agent("b", *options["b"], "--join", address) as (b, _),
@@ -132,8 +141,8 @@ async def test_a_cluster_with_tls_packets_works_without_udp(tmp_path):
 
 
 @pytest.mark.long
-async def test_a_stale_control_socket_is_replaced_and_removed_on_exit(tmp_path):
-    path = tmp_path / "a.sock"
+async def test_a_stale_control_socket_is_replaced_and_removed_on_exit(socket_folder):
+    path = socket_folder / "a.sock"
     async with agent("a", "--control", str(path)) as (a, _):
         a.process.kill()
         await a.end()
@@ -146,12 +155,12 @@ async def test_a_stale_control_socket_is_replaced_and_removed_on_exit(tmp_path):
 
 
 @pytest.mark.long
-async def test_an_agent_with_another_key_cannot_join_and_logs_why(tmp_path):
+async def test_an_agent_with_another_key_cannot_join_and_logs_why(socket_folder):
     for name in "ab":
-        assert run("keygen", "--out", tmp_path / name).exit_code == 0
-    async with agent("a", "--keyring", str(tmp_path / "a")) as (a, address):
+        assert run("keygen", "--out", socket_folder / name).exit_code == 0
+    async with agent("a", "--keyring", str(socket_folder / "a")) as (a, address):
         options = ["agent", "--json", "--name", "b", "--bind", "127.0.0.1:0", "--join", address]
-        options += ["--keyring", str(tmp_path / "b")]
+        options += ["--keyring", str(socket_folder / "b")]
         async with running(*options, stdin=subprocess.DEVNULL) as b:
             result = await b.event("join_result")
             assert result["joined"] is False

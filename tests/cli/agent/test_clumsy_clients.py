@@ -96,8 +96,8 @@ async def run_clients(openers, gossip, rng, held):
 
 
 @pytest.mark.long
-async def test_misbehaving_clients_do_not_disrupt_an_agent(tmp_path):
-    path = tmp_path / "a.sock"
+async def test_misbehaving_clients_do_not_disrupt_an_agent(socket_folder):
+    path = socket_folder / "a.sock"
     async with (
         AsyncExitStack() as held,
         agent("a", "--control", str(path), "--http", "127.0.0.1:0") as (a, address),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import signal
 
 import pytest
@@ -67,7 +68,8 @@ async def test_a_command_that_hangs_is_killed(caplog, monkeypatch):
 @pytest.mark.parametrize(
     ("command", "why"),
     [
-        (["true", "x" * 200_000], "argument list too long"),
+        # A search of the PATH reports its first error, which an unreadable folder would cause.
+        ([shutil.which("true"), "x" * 200_000], "argument list too long"),
         (["/no/such/command"], "no such file or directory"),
         (["sh", "-c", "exit 3"], "sh exited with code 3 (one)"),
     ],

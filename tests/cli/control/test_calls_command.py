@@ -14,8 +14,8 @@ pytestmark = [pytest.mark.long, pytest.mark.sockets]
 
 
 @pytest.fixture
-def member(tmp_path, monkeypatch):
-    monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
+def member(socket_folder, monkeypatch):
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(socket_folder))
     with start_member("a", "127.0.0.1:0", control=True) as started:
         yield started
 

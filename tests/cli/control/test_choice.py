@@ -1,8 +1,6 @@
 """With several members on a host, commands about the cluster need no ``--control``."""
 
-import tempfile
 from contextlib import AsyncExitStack, asynccontextmanager, closing
-from pathlib import Path
 
 import pytest
 
@@ -17,11 +15,10 @@ QUICK = {"bind": "127.0.0.1:0", "profile": "local", "leave_linger": 0.0}
 
 
 @pytest.fixture(autouse=True)
-def folder(monkeypatch):
-    """Provide the only directory of control sockets, with a path that is short enough."""
-    with tempfile.TemporaryDirectory() as made:
-        monkeypatch.setattr(locations, "folders", lambda: [Path(made)])
-        yield Path(made)
+def folder(socket_folder, monkeypatch):
+    """Provide the only directory of control sockets."""
+    monkeypatch.setattr(locations, "folders", lambda: [socket_folder])
+    return socket_folder
 
 
 @asynccontextmanager

@@ -52,8 +52,8 @@ class Machine:
 
 
 @pytest.fixture
-def machine(tmp_path, monkeypatch):
-    return Machine(tmp_path, monkeypatch)
+def machine(socket_folder, monkeypatch):
+    return Machine(socket_folder, monkeypatch)
 
 
 def refusal():
@@ -182,8 +182,8 @@ def test_the_error_suggests_the_socket_of_another_users_agent(machine):
         assert f"or pass --control {folder}/a.sock" in refusal()
 
 
-async def test_a_deleted_control_socket_is_recreated(tmp_path, autojump_clock, caplog):
-    folder = tmp_path / "run"
+async def test_a_deleted_control_socket_is_recreated(socket_folder, autojump_clock, caplog):
+    folder = socket_folder / "run"
     folder.mkdir()
     path = folder / "a.sock"
 

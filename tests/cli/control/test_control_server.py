@@ -33,8 +33,8 @@ pytestmark = pytest.mark.sockets
 
 
 @pytest.fixture
-def path(tmp_path):
-    return tmp_path / "a.sock"
+def path(socket_folder):
+    return socket_folder / "a.sock"
 
 
 async def test_a_request_is_answered(path):

@@ -21,8 +21,8 @@ pytestmark = pytest.mark.sockets
 
 
 @pytest.fixture
-def path(tmp_path):
-    return tmp_path / "a.sock"
+def path(socket_folder):
+    return socket_folder / "a.sock"
 
 
 @pytest.fixture(params=[0o000, 0o022, 0o077])
@@ -84,13 +84,13 @@ def test_without_fchmod_the_socket_refuses_connections_until_chmod(path, monkeyp
     assert seen == [(0o777 & ~umask, errno.ECONNREFUSED)]
 
 
-def test_the_socket_file_is_removed_on_close_even_after_an_error(path, tmp_path):
+def test_the_socket_file_is_removed_on_close_even_after_an_error(path, socket_folder):
     with pytest.raises(ZeroDivisionError), closing(listen(str(path))):
         raise ZeroDivisionError
     assert not path.exists()
     with closing(listen(str(path))):
         pass
-    assert list(tmp_path.iterdir()) == []
+    assert list(socket_folder.iterdir()) == []
 
 
 def test_the_file_of_an_agent_that_died_is_replaced(path):
@@ -116,13 +116,13 @@ def test_a_socket_with_a_full_backlog_counts_as_in_use(path):
 
 
 @pytest.mark.parametrize("kind", ["file", "folder", "link", "pipe"])
-def test_a_path_that_is_not_a_socket_is_rejected_and_not_modified(path, tmp_path, kind):
+def test_a_path_that_is_not_a_socket_is_rejected_and_not_modified(path, socket_folder, kind):
     if kind == "file":
         path.write_text("precious")
     elif kind == "folder":
         path.mkdir()
     elif kind == "link":
-        target = tmp_path / "target"
+        target = socket_folder / "target"
         leave_a_stale_socket(target)
         path.symlink_to(target)
     else:
@@ -143,13 +143,13 @@ def test_a_path_that_is_not_a_socket_is_rejected_and_not_modified(path, tmp_path
         ("", ""),
     ],
 )
-def test_an_invalid_socket_path_gives_a_one_line_error(tmp_path, name, part):
-    assert_refused(f"{tmp_path}/{name}", part)
+def test_an_invalid_socket_path_gives_a_one_line_error(socket_folder, name, part):
+    assert_refused(f"{socket_folder}/{name}", part)
 
 
 @pytest.mark.skipif(os.geteuid() == 0, reason="root may write everywhere")
-def test_an_unwritable_directory_gives_a_one_line_error(tmp_path, path):
-    tmp_path.chmod(0o500)
+def test_an_unwritable_directory_gives_a_one_line_error(socket_folder, path):
+    socket_folder.chmod(0o500)
     assert_refused(path, "permission denied")
 
 

@@ -10,8 +10,8 @@ from trio_gossip import start_member
 
 @pytest.mark.long
 @pytest.mark.sockets
-def test_the_command_lists_maps_and_their_keys(tmp_path, monkeypatch):
-    monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
+def test_the_command_lists_maps_and_their_keys(socket_folder, monkeypatch):
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(socket_folder))
 
     def output(*arguments):
         done = run("expiring", *arguments)

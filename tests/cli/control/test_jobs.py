@@ -100,8 +100,8 @@ def test_the_list_fits_the_terminal_and_loses_nothing(width):
 
 
 @pytest.fixture
-def path(tmp_path):
-    return tmp_path / "socket"
+def path(socket_folder):
+    return socket_folder / "socket"
 
 
 @asynccontextmanager
@@ -230,8 +230,8 @@ async def test_an_older_member_is_named_as_the_cause(path, word):
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_an_agent_lists_the_jobs_of_a_program(tmp_path):
-    control = ("--control", str(tmp_path / "socket"))
+async def test_an_agent_lists_the_jobs_of_a_program(socket_folder):
+    control = ("--control", str(socket_folder / "socket"))
     keys = [f"mailbox/{number:03}/{'x' * 100}" for number in range(500)]  # several chunks
     async with (
         agent("observer", *control) as (_, address),

@@ -30,8 +30,8 @@ SILENT = (
 
 
 @pytest.fixture
-def path(tmp_path):
-    return str(tmp_path / "socket")
+def path(socket_folder):
+    return str(socket_folder / "socket")
 
 
 @pytest.fixture

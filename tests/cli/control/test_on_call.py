@@ -1,7 +1,6 @@
 """Commands for operators: ``members``, ``explain``, ``forget``, ``monitor`` and ``join``."""
 
 import json
-import tempfile
 import time
 
 import pytest
@@ -21,15 +20,11 @@ WHY = "its host reports that the process is gone"
 
 
 @pytest.fixture(autouse=True)
-def folder(monkeypatch):
-    """Isolate the test from other agents and the terminal, in a directory with a short path.
-
-    The path of a Unix socket has a length limit.
-    """
+def folder(socket_folder, monkeypatch):
+    """Isolate the test from other agents and the terminal."""
     monkeypatch.delenv("COLUMNS", raising=False)
-    with tempfile.TemporaryDirectory() as made:
-        monkeypatch.setenv("XDG_RUNTIME_DIR", made)
-        yield made
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(socket_folder))
+    return str(socket_folder)
 
 
 def member(name, state="alive", why=WHY, age=150, **tags):
@@ -122,16 +117,16 @@ def test_the_cut_off_warning_is_printed_first():
 
 
 @pytest.mark.sockets
-async def test_members_works_with_an_agent_of_an_earlier_version(tmp_path):
+async def test_members_works_with_an_agent_of_an_earlier_version(socket_folder):
     async def earlier(request, arguments):
         await trio.lowlevel.checkpoint()
         if arguments:
             raise RequestError(f"this agent knows no request {request!r} of this form")
         return [("b", "10.0.0.2:7946", "failed", 1, b"")]
 
-    async with serving(tmp_path / "a.sock", earlier):
+    async with serving(socket_folder / "a.sock", earlier):
         assert "10.0.0.2:7946  failed" in await output_of(
-            "members", "--control", tmp_path / "a.sock"
+            "members", "--control", socket_folder / "a.sock"
         )
 
 

@@ -40,9 +40,9 @@ async def cluster():
 
 
 @pytest.fixture
-async def run_ask(tmp_path, cluster):
+async def run_ask(socket_folder, cluster):
     """Provide a function that runs the command, making its calls through ``cluster``."""
-    path = tmp_path / "a.sock"
+    path = socket_folder / "a.sock"
 
     async def agent(_, arguments):
         await trio.lowlevel.checkpoint()
@@ -160,7 +160,7 @@ def test_ask_with_too_few_arguments_is_rejected():
     assert "ask NAME QUESTION" in refusal("ask", "web-1", "--control", "/nowhere")
 
 
-async def test_a_client_disconnect_cancels_its_call(tmp_path):
+async def test_a_client_disconnect_cancels_its_call(socket_folder):
     started, ended = trio.Event(), trio.Event()
 
     async def stream_rows(_):
@@ -174,9 +174,9 @@ async def test_a_client_disconnect_cancels_its_call(tmp_path):
         await trio.lowlevel.checkpoint()
         return stream_rows
 
-    async with serving(tmp_path / "a.sock", agent) as server:
+    async with serving(socket_folder / "a.sock", agent) as server:
         with trio.fail_after(60):
-            async with await connect(tmp_path / "a.sock") as stream:
+            async with await connect(socket_folder / "a.sock") as stream:
                 await stream.send_all(pack("ask"))
                 await started.wait()
             await ended.wait()

@@ -24,8 +24,8 @@ MARKED = Codec(Flag, "a flag").dump(Flag(enabled=True))
 
 
 @pytest.fixture
-def member(tmp_path, monkeypatch):
-    monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
+def member(socket_folder, monkeypatch):
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(socket_folder))
     with start_member("a", "127.0.0.1:0", control=True, tags={"role": "web"}) as a:
         a.shared.set(SharedValue("flag", Flag), Flag(enabled=True))
         a.state.set("flag", MARKED)
@@ -69,8 +69,8 @@ def test_a_response_has_its_marks_only_in_a_pipe():
     assert on_terminal("ask", "a", "flag") == [SHOWN]
 
 
-async def test_watch_and_subscribe_leave_out_marks(tmp_path):
-    path = tmp_path / "socket"
+async def test_watch_and_subscribe_leave_out_marks(socket_folder):
+    path = socket_folder / "socket"
     async with (
         open_member("a", "127.0.0.1:0", control=path) as a,
         running("shared", "watch", "--control", str(path)) as watch,

@@ -21,8 +21,8 @@ pytestmark = pytest.mark.sockets
 
 
 @pytest.fixture
-def path(tmp_path):
-    return tmp_path / "socket"
+def path(socket_folder):
+    return socket_folder / "socket"
 
 
 def program(path, **settings):
@@ -49,8 +49,8 @@ async def subscribed(path, *topics):
 
 
 @pytest.mark.long
-async def test_messages_and_gaps_travel_between_an_agent_and_a_program(path, tmp_path):
-    at_agent = ("--control", str(tmp_path / "agent"))
+async def test_messages_and_gaps_travel_between_an_agent_and_a_program(path, socket_folder):
+    at_agent = ("--control", str(socket_folder / "agent"))
     async with (
         agent("a", *at_agent) as (a, address),
         program(path, join=[address]) as web,

@@ -31,9 +31,9 @@ def control_commands(group):
 
 
 @pytest.mark.long
-async def test_every_control_command_runs_without_trio(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("cli")
-    control, key = str(folder / "socket"), folder / "key"
+async def test_every_control_command_runs_without_trio(tmp_path, socket_folder):
+    control = str(socket_folder / "socket")
+    key = tmp_path / "key"
     key.touch(0o600)
     key.write_text(run("keygen").stdout)
     # These never end while the member runs, so they run after it has stopped.

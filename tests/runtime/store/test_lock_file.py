@@ -112,7 +112,7 @@ print(write(opened(path), "max", k=b"2"), os.stat(path + "-lock").st_uid)
 
 
 @pytest.mark.long
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs a second user")
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to act as a second user")
 def test_the_new_owner_of_a_store_replaces_the_lock_file_of_the_old_one():
     with tempfile.TemporaryDirectory() as folder:  # only its owner can reach tmp_path
         done = run_python(AFTER_SUDO, f"{folder}/gossip.db")

@@ -13,6 +13,8 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from tests.socket_folders import SHORT_TMPDIR
+
 NAMES = ("chromium", "chromium-browser", "google-chrome", "google-chrome-stable")
 PATIENCE = 60
 """Seconds to wait for the browser before a test fails. No result depends on this value."""
@@ -50,6 +52,7 @@ class Browser:
         self._process = subprocess.Popen(
             [*command, *OPTIONS, f"--user-data-dir={profile}", "about:blank"],
             pass_fds=(theirs_in, theirs_out),
+            env=os.environ | {"TMPDIR": SHORT_TMPDIR},  # Chromium binds a Unix socket there
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
