@@ -24,8 +24,15 @@ TESTERS := $(or $(JOBS),3)
 JOBS ?= 2
 # Workers start in different parts of the suite, so that they do not all wait at the same time.
 PYTEST := $(BIN)/python -m pytest -q -n $(TESTERS) --dist worksteal
-# Report and fail a hung test after 1200 seconds. The longest tests take two minutes.
+# Report and fail a hung test. The slowest quick tests take seconds, and the slowest long ones two minutes.
+QUICK_HANGS := -o faulthandler_timeout=300 -o faulthandler_exit_on_timeout=true
 HANGS := -o faulthandler_timeout=1200 -o faulthandler_exit_on_timeout=true
+# The whole suite needs Linux's pipes, socket options and loopback addresses.
+ifeq ($(shell uname -s),Linux)
+SELECTION :=
+else
+SELECTION := @tests/portable.txt
+endif
 SEEDS ?= 1000
 MINUTES ?= 10
 
@@ -33,7 +40,7 @@ MINUTES ?= 10
 
 help:
 	@echo "make demo       run three local agents through a crash, a restart and a leave"
-	@echo "make test       run the quick tests"
+	@echo "make test       run the quick tests (off Linux, only the portable selection)"
 	@echo "make test-long  run the tests marked long, including real web servers (about 14 minutes)"
 	@echo "make test-all   run the quick and the long tests together"
 	@echo "make test-pythons  run the quick tests in each of these three ways (needs micromamba):"
@@ -57,11 +64,13 @@ help:
 	@echo "make docs       build the manual in docs/_build/html"
 	@echo "make clean      remove $(VENV), the built manual and the caches"
 
-$(VENV)/bin/python:
+# venv installs pip last, so an environment without it is incomplete, and is created again.
+# A failed attempt removes its links to Python, which venv would keep even for another PYTHON.
+$(BIN)/pip:
 	$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "trio-gossip needs Python 3.11 or later; run make PYTHON=/path/to/python3.11")'
-	$(PYTHON) -m venv $(VENV)
+	$(PYTHON) -m venv $(VENV) || { rm -f $(BIN)/python*; exit 1; }
 
-$(STAMP): pyproject.toml $(CONSTRAINTS) | $(VENV)/bin/python
+$(STAMP): pyproject.toml $(CONSTRAINTS) | $(BIN)/pip
 	$(INSTALL) "pip>=25.1"
 	$(INSTALL) -c $(CONSTRAINTS) --group test -e '.[cli]'
 	@touch $@
@@ -106,7 +115,10 @@ demo: $(STAMP)
 
 # Lists the tests that took over a second, as candidates for the mark `long`, without failing.
 test: $(STAMP)
-	$(PYTEST) -m "not slow and not long and not peers" $(HANGS) --durations=0 --durations-min=1
+ifdef SELECTION
+	@echo "The whole suite needs Linux. Running only the portable selection, tests/portable.txt."
+endif
+	$(PYTEST) -m "not slow and not long and not peers" $(QUICK_HANGS) --durations=0 --durations-min=1 $(SELECTION)
 
 test-long: $(SERVERS_STAMP)
 	$(PYTEST) -m "long and not slow and not peers" $(HANGS)
@@ -134,7 +146,7 @@ peers: $(STAMP)
 windows: $(STAMP)
 	tests/windows/run.sh $(BIN)/python $(VENV)/windows
 
-platforms: | $(VENV)/bin/python
+platforms: | $(BIN)/pip
 	$(BIN)/python -m tests.platforms $(ONLY)
 
 seeds: $(STAMP)
