@@ -12,6 +12,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, load_pem_priv
 
 from trio_gossip._model.addresses import Address
 from trio_gossip_transports import MemoryNetwork, TLSTransport
+from trio_gossip_transports._tls.contexts import IGNORE_UNEXPECTED_EOF
 from trio_gossip_transports._tls.packets.link import frame
 
 CA = trustme.CA()
@@ -28,6 +29,7 @@ def contexts(*names, ca=CA, trusts=CA, leaf=None, shows=True, **issued):
     for context in (server, client):
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         context.verify_mode = ssl.CERT_REQUIRED
+        context.options &= ~IGNORE_UNEXPECTED_EOF
         trusts.configure_trust(context)
         if certificate is not None:
             certificate.configure_cert(context)

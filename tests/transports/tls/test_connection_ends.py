@@ -1,6 +1,7 @@
 """How TLS connections are closed, handed over and given up."""
 
 import socket
+import ssl
 import sys
 from types import SimpleNamespace
 
@@ -10,8 +11,10 @@ import trio.testing
 
 from tests.transports.eager_stream import EagerStream
 from tests.transports.tls_helpers import at, issued, named, received_payloads
+from trio_gossip._model.failures import DialFailure
+from trio_gossip.transport import classify_dial_error
 from trio_gossip_transports._tls import stream as tls_stream
-from trio_gossip_transports._tls.errors import HandshakeError
+from trio_gossip_transports._tls.errors import HandshakeError, TLSFault, handshake_error
 from trio_gossip_transports._tls.handshake import perform_handshake
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
@@ -41,6 +44,22 @@ async def test_a_connection_that_only_tests_the_port_is_not_logged(pair, caplog)
     await trio.sleep(1)
     assert pair.right.statistics().accept_faults
     assert not caplog.records
+
+
+@pytest.mark.parametrize(
+    ("reason", "fault", "failure"),
+    [
+        ("UNEXPECTED_EOF_WHILE_READING", TLSFault.CLOSED, DialFailure.ENDED),
+        ("DECRYPTION_FAILED_OR_BAD_RECORD_MAC", TLSFault.OTHER, DialFailure.OTHER),
+    ],
+)
+async def test_a_cut_is_recognised_by_its_reason_as_on_python_3_11_2(reason, fault, failure):
+    cause = ssl.SSLError(ssl.SSL_ERROR_SSL, reason)
+    cause.reason = reason
+    error = trio.BrokenResourceError()
+    error.__cause__ = cause
+    assert handshake_error(error).fault is fault
+    assert classify_dial_error(error) is failure
 
 
 async def test_a_connection_for_packets_is_not_also_accepted_as_a_stream(tls_group):

@@ -12,7 +12,10 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 from tests.transports.tls_helpers import CA, OTHER_CA, Pair, contexts, named
+from trio_gossip._model.failures import DialFailure
+from trio_gossip.transport import classify_dial_error
 from trio_gossip_transports import MemoryNetwork, TLSTransport, tls_contexts
+from trio_gossip_transports._tls.contexts import IGNORE_UNEXPECTED_EOF
 from trio_gossip_transports._tls.stream import names_of
 
 
@@ -41,6 +44,70 @@ async def test_contexts_loaded_from_files_establish_tls_1_3_streams(tmp_path, au
             received = 0
             while received < 300_000:
                 received += len(await other.receive_some())
+
+
+@pytest.fixture
+def cuts_ignored_by_default(monkeypatch):
+    """Give each new context the default options of Python 3.11.2."""
+    if not hasattr(ssl, "OP_IGNORE_UNEXPECTED_EOF"):
+        pytest.skip("the option needs OpenSSL 3")
+
+    def ignore_cuts(context, _protocol):
+        context.options |= ssl.OP_IGNORE_UNEXPECTED_EOF
+
+    monkeypatch.setattr(ssl.SSLContext, "__init__", ignore_cuts)
+
+
+@pytest.mark.usefixtures("cuts_ignored_by_default", "autojump_clock")
+@pytest.mark.parametrize("reading_end", ["client", "server"])
+async def test_a_cut_stream_does_not_read_as_a_clean_end(tmp_path, reading_end):
+    loaded = tls_contexts(*write(tmp_path, "a"))
+    async with Pair(loaded, loaded) as pair:
+        reader, writer = await pair.connect("a")
+        if reading_end == "server":
+            reader, writer = writer, reader
+        await writer._secured.transport_stream.aclose()
+        with pytest.raises(trio.BrokenResourceError) as caught:
+            await reader.receive_some()
+    assert classify_dial_error(caught.value) is DialFailure.ENDED
+
+
+@pytest.mark.usefixtures("cuts_ignored_by_default", "autojump_clock")
+async def test_a_closed_stream_reads_as_a_clean_end(tmp_path):
+    loaded = tls_contexts(*write(tmp_path, "a"))
+    async with Pair(loaded, loaded) as pair:
+        reader, writer = await pair.connect("a")
+        await writer.aclose()
+        assert await reader.receive_some() == b""
+
+
+@pytest.mark.usefixtures("cuts_ignored_by_default", "autojump_clock")
+async def test_a_health_check_is_not_logged_as_a_failed_handshake(tmp_path, caplog):
+    loaded = tls_contexts(*write(tmp_path, "a"))
+    async with Pair(loaded, loaded) as pair:
+        stream = await pair.inner[0].open_stream(pair.right.local_address)
+        await stream.aclose()
+        await trio.sleep(1)
+        assert pair.right.statistics().accept_faults == {"closed": 1}
+    assert not caplog.records
+
+
+@pytest.mark.usefixtures("cuts_ignored_by_default")
+def test_loaded_contexts_keep_the_other_default_options(tmp_path):
+    for context in tls_contexts(*write(tmp_path, "a")):
+        default = ssl.SSLContext(context.protocol)
+        assert context.options ^ default.options == ssl.OP_IGNORE_UNEXPECTED_EOF
+
+
+@pytest.mark.usefixtures("autojump_clock")
+async def test_the_options_of_a_custom_context_are_not_altered():
+    custom = contexts("a")
+    for context in custom:
+        context.options |= IGNORE_UNEXPECTED_EOF
+    options = [context.options for context in custom]
+    async with Pair(custom, custom) as pair:
+        await pair.connect("a")
+    assert [context.options for context in custom] == options
 
 
 def test_only_the_given_ca_is_trusted(tmp_path, monkeypatch):

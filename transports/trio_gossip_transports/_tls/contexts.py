@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ssl
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from trio_gossip._process.fork import loading
 
@@ -11,6 +11,9 @@ if TYPE_CHECKING:
     from os import PathLike
 
     from trio_gossip_transports._tls.expiry import CertificateEnd
+
+IGNORE_UNEXPECTED_EOF: Final[int] = getattr(ssl, "OP_IGNORE_UNEXPECTED_EOF", 0)
+"""The option that makes a cut connection read as a clean end. It exists from OpenSSL 3 on."""
 
 
 class DatedContext(ssl.SSLContext):
@@ -49,6 +52,8 @@ def tls_contexts(
         context.verify_mode = ssl.CERT_REQUIRED
         # Without this flag, an intermediate CA cannot be a trust anchor.
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+        # Some Pythons, such as 3.11.2, set this option by default.
+        context.options &= ~IGNORE_UNEXPECTED_EOF
         context.load_cert_chain(certificate, key, _no_password)
         context.load_verify_locations(ca)
     with loading:

@@ -77,6 +77,9 @@ class TLSTransport(TransportWrapper[TLSStatistics]):
     transport, and closes it when it is closed itself. An incoming handshake times out after 5
     seconds; a dial has no built-in timeout.
 
+    If you create the contexts yourself, clear ``ssl.OP_IGNORE_UNEXPECTED_EOF`` in the ``options``
+    of both. Some Pythons set it by default, and a cut stream then reads as a clean end.
+
     Args:
         inner: The transport to wrap.
         server_context: The context for accepting streams; see :func:`.tls_contexts`.
