@@ -63,6 +63,7 @@ def test_a_split_cluster_heals_automatically(seed):
     assert world.run_until(world.agree, 90.0)
 
 
+@pytest.mark.long
 def test_rejoin_attempts_to_lost_members_have_a_low_bounded_rate():
     names = [f"n{number}" for number in range(6)]
     world = cluster(*names)

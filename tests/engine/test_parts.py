@@ -117,6 +117,15 @@ def test_a_timer_set_for_now_waits_for_the_next_turn():
     assert drain(timers, 1.0) == [("b", 0), ("a", 0)]
 
 
+def test_no_timer_is_lost_when_the_heap_is_rebuilt():
+    timers = Timers()
+    timers.set(("first", 0), 0.0)  # it stays on top, so only a rebuild removes stale entries
+    timers.set(("last", 0), 2000.0)
+    for deadline in range(1, 1000):
+        timers.set(("moved", 0), float(deadline))
+    assert drain(timers, 2000.0) == [("first", 0), ("moved", 0), ("last", 0)]
+
+
 def test_cancelled_timers_do_not_pile_up():
     timers = Timers()
     for number in range(10_000):

@@ -82,6 +82,13 @@ def test_a_lost_member_may_ack_from_any_source_address():
     assert [each.address for each in bench.opened()[already:]] == [address_of("a")]
 
 
+def test_a_failed_member_is_retried_although_it_is_no_seed():
+    bench = lonely("c")
+    bench.do("remember_seeds", [address_of("b")])
+    bench.wait(15.0)
+    assert pings_to(bench, "c")
+
+
 def test_a_newly_failed_member_is_retried_frequently():
     """Most failed members are being restarted, and those without seeds wait to be contacted."""
     assert retries(lonely("c"), 15.0) >= 5

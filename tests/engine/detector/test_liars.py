@@ -344,6 +344,7 @@ CUT_OFF_AFTER_A_STALL = [
 """Regression case: isolation was due to end, but rounding rescheduled its timer endlessly."""
 
 
+@pytest.mark.long
 @given(st.lists(steps, max_size=30), st.integers(0, 3))
 @example(CUT_OFF_AFTER_A_STALL, 0)
 @settings(max_examples=150, deadline=None)

@@ -101,6 +101,25 @@ def test_removing_an_entry_mid_pass_skips_no_member_in_the_probe_order(size, vic
     assert set(met) | {dead} == set(names)
 
 
+def test_a_member_that_returns_after_a_failure_is_chosen_for_probes_and_gossip_again():
+    rng = random.Random(1)
+    table = table_of(1, rng)
+    entry = table.get("n0")
+
+    def is_active(candidate):
+        return candidate.member.is_active
+
+    failed = attrs.evolve(entry.member, state=MemberState.FAILED)
+    entry = table.replace(entry, failed, now=1.0)
+    assert table.next_in_walk(is_active, rng) is None
+    assert table.pick(1, is_active, rng) == []
+
+    returned = attrs.evolve(failed, state=MemberState.ALIVE, incarnation=2)
+    entry = table.replace(entry, returned, now=2.0)
+    assert table.next_in_walk(is_active, rng) is entry
+    assert table.pick(1, is_active, rng) == [entry]
+
+
 def test_a_forged_name_holds_a_members_address_only_until_it_is_suspected():
     """A fake name must not keep the address until it is reaped, or fetches go to that name."""
     bench = Bench()
@@ -249,6 +268,16 @@ def test_a_flood_of_reaped_names_keeps_a_bounded_number_of_tombstones(monkeypatc
     bench.wait(31.0)
     assert len(list(bench.engine._context.table.tombstones())) == 20
     assert bench.count("tombstone_dropped") == 40
+
+
+def test_reaping_a_member_raises_the_table_version_by_one():
+    bench = Bench(gossip_to_dead_time=1.0, reap_time=5.0, **UNSOUGHT)
+    bench.know("a")
+    bench.receive("a", Dead(1, "a", "a"))
+    version = bench.engine.version
+    bench.wait(6.0)
+    assert bench.engine.member("a") is None
+    assert bench.engine.version == version + 1
 
 
 def test_tombstone_gossip_and_reap_times_are_separate():

@@ -29,6 +29,7 @@ def test_a_ping_req_with_the_wrong_target_address_causes_no_violation():
     assert story.simulation.processes["b"].engine.statistics().counters["relay_elsewhere"] == 1
 
 
+@pytest.mark.long
 def test_a_correct_cluster_passes_and_exercises_every_applicable_checker():
     idle = []
     for detector, seed in (("memberlist", 4), ("evidence", 3)):

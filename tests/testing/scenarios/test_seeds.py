@@ -59,9 +59,8 @@ def test_regression_scenarios_exist_and_each_has_a_description() -> None:
         assert len(Scenario.load(path).about) > 20, path
 
 
-@pytest.mark.parametrize(
-    "first", [0, *(pytest.param(first, marks=pytest.mark.long) for first in range(6, 48, 6))]
-)
+@pytest.mark.long
+@pytest.mark.parametrize("first", range(0, 48, 6))
 def test_random_scenarios_violate_no_invariant_on_the_memberlist_wire(first: int) -> None:
     checked: Counter[str] = Counter()
     for seed in range(first, first + 6):
