@@ -145,6 +145,7 @@ async def compute_until(condition):
             await asyncio.sleep(0)
 
 
+@pytest.mark.long
 @on_linux
 def test_alarms_follow_the_work_of_the_loops_thread_and_of_no_other(loop, monkeypatch):
     monkeypatch.setattr(loop_pauses, "_ALARM_NANOSECONDS", 30_000_000)

@@ -361,6 +361,7 @@ def test_a_rate_limit_keeps_its_count_and_its_window_when_its_owner_changes(stop
     play(lambda cluster: recipes.serve_rate_limit(cluster, requests=10, seconds=60), test)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("stop", "repeated"), [("terminate", 0), ("crash", 4)])
 def test_no_task_is_lost_with_a_worker_but_a_crash_repeats_some(stop, repeated):
     begun = []

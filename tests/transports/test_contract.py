@@ -67,6 +67,10 @@ class OnSockets(TransportContract):
                 ours = await left.open_stream(right.local_address)
         return ours, accepted[0]
 
+    @pytest.mark.long
+    def test_a_flood_does_not_starve_other_tasks(self):
+        super().test_a_flood_does_not_starve_other_tasks()
+
     @rule("statistics counts a sent packet.")
     async def test_statistics_change_with_traffic(self, left, right):
         before = repr(left.statistics())
@@ -103,6 +107,11 @@ class InMemory(OnSockets):
 
 
 class TestSockets(OnSockets):
+    # Without the mark `long`, because this class is in the portable selection.
+    test_a_flood_does_not_starve_other_tasks = (
+        TransportContract.test_a_flood_does_not_starve_other_tasks
+    )
+
     async def open_stranger(self):
         return await open_socket_transport(self.host, 0)
 

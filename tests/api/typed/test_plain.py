@@ -18,6 +18,7 @@ from pydantic import (
     model_serializer,
 )
 
+from tests.tiers import first_quick
 from trio_gossip._api.typed import marks
 from trio_gossip._api.typed.conversion import Codec
 from trio_gossip._api.typed.unset import find_marks
@@ -86,7 +87,7 @@ def outcome(codec, method, value):
     return payload, repr(read), getattr(read, "model_fields_set", None)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", first_quick(1, range(4)))
 def test_both_ways_give_the_same_bytes_values_set_fields_and_refusals(seed, monkeypatch):
     rng = random.Random(seed)
     short, refused = 0, 0

@@ -69,7 +69,8 @@ def comparisons(member):
     return member.statistics().engine.counters.get("expiring_comparisons", 0)
 
 
-@pytest.mark.parametrize("ttl", [3600, pytest.param(1, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("ttl", [3600, 1])
 @pytest.mark.parametrize("end", ["leave", "crash"])
 async def test_a_leave_costs_few_comparisons_and_a_crash_one_with_each_peer(
     gossip_network, end, ttl
@@ -90,7 +91,8 @@ async def test_a_leave_costs_few_comparisons_and_a_crash_one_with_each_peer(
             assert min(costs) >= len(others) - 1
 
 
-@pytest.mark.parametrize("seconds", [20, pytest.param(50, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("seconds", [20, 50])
 @pytest.mark.history(2)
 async def test_a_member_catches_up_also_if_the_first_key_was_written_in_its_pause(
     gossip_network, seconds

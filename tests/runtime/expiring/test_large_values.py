@@ -41,6 +41,7 @@ def become_older(monkeypatch):
     return become
 
 
+@pytest.mark.long
 async def test_the_largest_value_reaches_a_peer_a_newcomer_and_the_store(gossip_network):
     typed = SharedValue("typed", str)
     text = "x" * (len(LARGEST) - len('""'))

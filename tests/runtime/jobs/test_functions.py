@@ -416,6 +416,7 @@ def test_a_job_that_has_timed_out_waits_for_the_last_of_its_threads(stuck, last)
     play(main)
 
 
+@pytest.mark.long
 def test_a_job_that_has_timed_out_does_not_wait_for_other_threads(stuck):
     runs = []
 

@@ -11,6 +11,7 @@ import pytest
 import trio
 
 import trio_gossip
+from tests.tiers import first_quick
 from trio_gossip import (
     AnswerError,
     Call,
@@ -365,7 +366,7 @@ async def test_a_gap_is_told_whether_or_not_the_subscription_yields_it(gossip_ne
     assert warnings == ([] if gaps else ["b logs: a subscription"])
 
 
-@NETWORKS
+@pytest.mark.parametrize("kind", first_quick(1, [GossipNetwork, AsyncioNetwork]))
 @pytest.mark.parametrize("is_fenced", [False, True])
 def test_a_job_is_told_as_it_starts_moves_and_runs_twice(kind, is_fenced):
     network = kind()
@@ -479,7 +480,7 @@ def play_everything(network):
     return network.trace
 
 
-@NETWORKS
+@pytest.mark.parametrize("kind", first_quick(1, [GossipNetwork, AsyncioNetwork]))
 def test_observing_changes_nothing_that_members_do(kind, monkeypatch):
     class NoNarrator:
         def __init__(self, *_):
