@@ -54,7 +54,7 @@ async def enter(**arguments):
         pass
 
 
-@pytest.mark.parametrize("has_tls", [False, True])
+@pytest.mark.parametrize("has_tls", [False, pytest.param(True, marks=pytest.mark.long)])
 async def test_encrypted_members_call_each_other_and_rotate_their_key(opener, has_tls, tmp_path):
     old, new = Key.generate(), Key.generate()
     keyrings = {name: Keyring([old]) for name in "ab"}

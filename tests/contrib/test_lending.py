@@ -6,6 +6,7 @@ from contextlib import AsyncExitStack
 
 import pytest
 
+from tests.tiers import first_quick
 from trio_gossip import BlockingCluster, ClusterStoppedError, LocalProtocolError, open_member
 from trio_gossip.contrib import _member
 
@@ -199,7 +200,7 @@ async def test_a_member_on_trio_has_no_blocking_view():
             BlockingCluster.view_of(cluster)
 
 
-@pytest.mark.parametrize("start", ["in this loop", "in an earlier loop", "never"])
+@pytest.mark.parametrize("start", first_quick(1, ["in this loop", "in an earlier loop", "never"]))
 def test_a_worker_without_clients_hears_acknowledgements(start, options):
     asker, host = SocketIO(join=options["join"]), SocketIO(join=options["join"])
     if start == "in an earlier loop":

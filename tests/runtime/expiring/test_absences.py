@@ -38,6 +38,7 @@ async def test_a_member_that_failed_in_a_pause_is_unready_until_it_has_caught_up
         assert others == [[], []]
 
 
+@pytest.mark.long
 async def test_a_pause_without_a_failure_leaves_a_member_ready(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, _, c):
         await write(a, "earlier")
@@ -106,6 +107,7 @@ async def test_a_member_catches_up_also_if_the_first_key_was_written_in_its_paus
         assert away[1:] == [(True, b"v")]
 
 
+@pytest.mark.long
 async def test_a_fatal_pause_starts_no_replication_in_a_cluster_without_keys(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as members:
         away = record_readiness(members[2])

@@ -24,6 +24,7 @@ async def test_a_timeout_names_only_the_members_that_have_not_confirmed(gossip_n
         assert a.trouble() is None
 
 
+@pytest.mark.long
 async def test_a_silent_member_is_awaited_until_it_has_failed_and_is_not_named(
     gossip_network, caplog
 ):
@@ -35,6 +36,7 @@ async def test_a_silent_member_is_awaited_until_it_has_failed_and_is_not_named(
         assert "flush skips" not in caplog.text
 
 
+@pytest.mark.long
 async def test_a_peer_that_accepts_no_connection_is_skipped_until_it_does(gossip_network, caplog):
     async with gossip_network.clusters("a", "b", "c") as (a, b, c):
         with gossip_network.firewall(target="c", datagrams=True):
@@ -71,6 +73,7 @@ async def test_one_cut_link_ends_each_flush_and_makes_nobody_unready(gossip_netw
         assert not changes
 
 
+@pytest.mark.long
 async def test_a_member_blames_no_peer_for_its_own_pause(gossip_network, caplog):
     async with gossip_network.clusters("a", "b", "c", floor_stalled=5) as (a, _, _):
         await write(a, "first")

@@ -148,6 +148,7 @@ async def test_a_flush_waits_for_a_peer_that_compares_with_another_writer_first(
         assert "flush skips" not in caplog.text
 
 
+@pytest.mark.long
 async def test_a_member_that_leaves_after_a_burst_hands_it_over(gossip_network, caplog):
     async with gossip_network.clusters("a", "b") as (a, b):
         keys(a).set("first", b"")

@@ -54,6 +54,7 @@ async def test_errors_declared_errors_and_invalid_requests(gossip_network):
         assert sorted(counted(a).values()) == [1, 1, 2]
 
 
+@pytest.mark.long
 async def test_timeouts_refusals_and_losses(gossip_network, nursery):
     async def lose():
         with suppress(GossipError):

@@ -148,6 +148,7 @@ async def test_the_wait_ends_when_the_member_stops(gossip_network):
         await gossip_network.crash("a")
 
 
+@pytest.mark.long
 async def test_a_drain_waits_for_a_call_that_waits_for_an_owner(members, key, nursery):
     a, _, c = members
     serve(a)
@@ -168,6 +169,7 @@ async def test_a_drain_waits_for_a_call_that_waits_for_an_owner(members, key, nu
     assert responses == [b"a"]
 
 
+@pytest.mark.long
 async def test_a_call_returns_to_the_owner_while_the_stand_in_is_unreachable(
     members, key, gossip_network, nursery
 ):

@@ -95,6 +95,7 @@ def test_a_violation_shows_its_time_checker_and_message():
     assert re.fullmatch(rf"t=\d+\.\d{{3}} {checker.name}: this cannot be", str(violation))
 
 
+@pytest.mark.long
 def test_ticks_come_once_a_second_of_virtual_time():
     ticks = []
     story = Story()
