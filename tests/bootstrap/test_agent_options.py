@@ -143,8 +143,10 @@ async def test_a_snapshot_finds_the_cluster_without_a_seed(tmp_path):
 
 
 @pytest.mark.parametrize("option", ["snapshot", "control"])
-async def test_the_snapshot_and_a_monitor_do_not_count_as_readers_of_messages(tmp_path, option):
-    path = tmp_path / "a"
+async def test_the_snapshot_and_a_monitor_do_not_count_as_readers_of_messages(
+    socket_folder, option
+):
+    path = socket_folder / "a"
     async with open_member("a", HERE, **{option: path}, **QUICK) as a, AsyncExitStack() as stack:
         if option == "control":
             monitor = await stack.enter_async_context(await connect(path))
@@ -171,15 +173,15 @@ async def test_the_leave_command_ends_the_membership_but_not_the_program(socket_
     assert not path.exists()
 
 
-async def test_each_worker_on_a_host_has_its_own_control_socket(tmp_path, monkeypatch):
-    monkeypatch.setattr(locations, "folders", lambda: [tmp_path / "s"])
+async def test_each_worker_on_a_host_has_its_own_control_socket(socket_folder, monkeypatch):
+    monkeypatch.setattr(locations, "folders", lambda: [socket_folder / "s"])
     async with AsyncExitStack() as stack:
         for name in ("w1", "w2"):
             await stack.enter_async_context(open_member(name, HERE, control=True))
         for name in ("w1", "w2"):
             response = await send_request(discovery.find(name), "info")
             assert tree_from(response.rows)["member"]["name"] == name
-    assert not list(tmp_path.glob("s/*"))
+    assert not list(socket_folder.glob("s/*"))
 
 
 @pytest.mark.long

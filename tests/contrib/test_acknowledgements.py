@@ -11,7 +11,7 @@ import socketio
 
 from trio_gossip.contrib.socketio import GossipManager
 
-pytestmark = pytest.mark.sockets
+pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
 
 def test_only_the_acknowledgement_of_a_client_of_this_very_process_is_heard():

@@ -21,7 +21,7 @@ from trio_gossip import LocalProtocolError, start_member
 from trio_gossip.contrib import _router
 from trio_gossip.contrib.channels import GossipChannelLayer
 
-pytestmark = pytest.mark.sockets
+pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
 
 def on_asyncio(test):
@@ -72,7 +72,6 @@ async def test_a_group_has_exactly_its_channels_and_each_gets_a_copy(make):
         assert await layer.receive(channel) == {"type": "end"}
 
 
-@pytest.mark.long
 @on_asyncio
 async def test_another_process_can_send_to_a_channel_and_change_its_groups(
     make, options, monkeypatch
@@ -95,7 +94,6 @@ async def test_another_process_can_send_to_a_channel_and_change_its_groups(
     assert there.counters == {"no_channel": 1}
 
 
-@pytest.mark.long
 @on_asyncio
 async def test_a_change_that_is_not_confirmed_raises(make, options, monkeypatch):
     monkeypatch.setattr(_router, "CONFIRM_SECONDS", 0)
@@ -189,7 +187,6 @@ def test_a_dropped_layer_stops_its_member_without_a_garbage_collection():
         gc.enable()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_large", [False, True])
 @on_asyncio
 async def test_calls_take_effect_in_the_order_in_which_they_were_awaited(
@@ -218,7 +215,6 @@ async def test_calls_take_effect_in_the_order_in_which_they_were_awaited(
     assert here.counters == there.counters == {}
 
 
-@pytest.mark.long
 @on_asyncio
 async def test_the_limit_on_size_is_the_same_for_every_receiver(make, options):
     here, there = make(**options), make(**options)
@@ -239,7 +235,6 @@ async def test_the_limit_on_size_is_the_same_for_every_receiver(make, options):
     assert here.counters == there.counters == {}
 
 
-@pytest.mark.long
 @on_asyncio
 async def test_a_change_returns_if_the_owner_leaves_without_confirming(make, seed, options):
     layer = make(**options)
@@ -313,7 +308,6 @@ async def test_unsupported_and_wrong_calls_raise(make):
         await make(hosts=[]).start()
 
 
-@pytest.mark.long
 @on_asyncio
 async def test_malformed_messages_and_gaps_are_counted(make, seed, options, caplog):
     layer = make(**options)
@@ -335,7 +329,6 @@ async def test_malformed_messages_and_gaps_are_counted(make, seed, options, capl
     assert layer.counters["gaps"] >= 1
 
 
-@pytest.mark.long
 def test_workers_of_a_release_without_split_messages_reach_ours_and_back(
     options, start_worker, tmp_path
 ):

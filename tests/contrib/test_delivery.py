@@ -25,7 +25,7 @@ from trio_gossip.contrib import _link
 from trio_gossip.contrib.channels import GossipChannelLayer
 from trio_gossip.contrib.socketio import GossipManager
 
-pytestmark = pytest.mark.sockets
+pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
 
 def run(seed, *arguments):
@@ -41,7 +41,6 @@ def listening(start_worker, side, options):
     return worker, consumer
 
 
-@pytest.mark.long
 def test_jobs_that_end_with_os_exit_lose_nothing(seed, options, start_worker):
     listeners = [listening(start_worker, side, options) for side in ("channels", "socketio")]
     run(seed, "-m", "jobs", "10")
@@ -54,7 +53,6 @@ def test_jobs_that_end_with_os_exit_lose_nothing(seed, options, start_worker):
         assert worker.run("counters") == {}
 
 
-@pytest.mark.long
 def test_jobs_of_rq_lose_nothing(seed, options, start_worker, redis_url):
     rq = pytest.importorskip("rq")
     from redis import Redis
@@ -126,7 +124,6 @@ def test_a_job_that_never_closes_its_loop_waits_each_time_that_it_has_sent(layer
     assert layer.counters == {"unconfirmed": 2}
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("pause", "waits"), [(0, 3), (1, 0)])
 def test_only_a_burst_that_would_overrun_the_log_waits(layer, monkeypatch, pause, waits):
     monkeypatch.setattr(BlockingCluster, "flush_topics", lambda _: ("stalled",))

@@ -6,11 +6,10 @@ from contextlib import AsyncExitStack
 
 import pytest
 
-from tests.tiers import first_quick
 from trio_gossip import BlockingCluster, ClusterStoppedError, LocalProtocolError, open_member
 from trio_gossip.contrib import _member
 
-pytestmark = pytest.mark.sockets
+pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
 
 def run(test):
@@ -85,7 +84,6 @@ def no_own_member(monkeypatch):
     monkeypatch.setattr(_member, "start_member", lambda **_: pytest.fail("a second member"))
 
 
-@pytest.mark.long
 def test_close_delivers_and_leaves_the_member_running(new_site, no_own_member):
     async def test(exits):
         first = await exits.enter_async_context(new_member())
@@ -200,7 +198,7 @@ async def test_a_member_on_trio_has_no_blocking_view():
             BlockingCluster.view_of(cluster)
 
 
-@pytest.mark.parametrize("start", first_quick(1, ["in this loop", "in an earlier loop", "never"]))
+@pytest.mark.parametrize("start", ["in this loop", "in an earlier loop", "never"])
 def test_a_worker_without_clients_hears_acknowledgements(start, options):
     asker, host = SocketIO(join=options["join"]), SocketIO(join=options["join"])
     if start == "in an earlier loop":
@@ -222,7 +220,6 @@ def test_a_worker_without_clients_hears_acknowledgements(start, options):
     run(test)
 
 
-@pytest.mark.long
 def test_an_adapters_wait_at_the_stop_of_its_loop_logs_no_warning(caplog):
     async def send():
         cluster = await exits.enter_async_context(new_member())

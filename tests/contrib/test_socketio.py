@@ -26,10 +26,9 @@ from trio_gossip.codec._services import FEATURES_SHIFT, HINTS_CAPABILITY
 from trio_gossip.contrib import _member, _rooms
 from trio_gossip.contrib.socketio import _LOWEST_VERSION, AsyncGossipManager, GossipManager
 
-pytestmark = pytest.mark.sockets
+pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
 
-@pytest.mark.long
 def test_a_server_emits_remote_events_and_skips_malformed_ones(seed, options, caplog):
     manager = GossipManager(**options)
     server = socketio.Server(async_mode="threading", client_manager=manager)
@@ -67,7 +66,6 @@ def test_an_older_version_is_refused_at_import(version, monkeypatch):
         __import__("trio_gossip.contrib.socketio")
 
 
-@pytest.mark.long
 def test_both_managers_work_with_the_lowest_version(lowest_socketio):
     path = os.pathsep.join([str(lowest_socketio), *sys.path])
     files = ["tests/contrib/test_socketio.py", "tests/contrib/test_lending.py"]
@@ -118,7 +116,6 @@ def delivered(server):
     return server.manager.start().statistics().engine.counters["topic_delivered"]
 
 
-@pytest.mark.long
 def test_a_worker_gets_only_the_events_of_its_own_clients(serve):
     assert _rooms._ROOMS_FEATURE << FEATURES_SHIFT == HINTS_CAPABILITY
     sender, member, bystander = serve(), serve(), serve()
@@ -137,7 +134,6 @@ def test_a_worker_gets_only_the_events_of_its_own_clients(serve):
     assert delivered(bystander) == 1
 
 
-@pytest.mark.long
 def test_rooms_that_share_a_topic_stay_apart_and_keep_it_subscribed(serve, monkeypatch):
     monkeypatch.setattr(_rooms, "ROOM_TOPICS_MAX", 1)
     sender, server = serve(), serve()
@@ -150,7 +146,6 @@ def test_rooms_that_share_a_topic_stay_apart_and_keep_it_subscribed(serve, monke
     assert sent(server) == ['2["stays"]']
 
 
-@pytest.mark.long
 def test_a_client_that_another_worker_adds_to_a_room_gets_the_next_event(serve, monkeypatch):
     sender, server, bystander = serve(), serve(), serve()
     sid, may_enter = server.manager.connect("a", "/"), threading.Event()
@@ -173,7 +168,6 @@ def test_a_client_that_another_worker_adds_to_a_room_gets_the_next_event(serve, 
     assert delivered(bystander) == before + 1
 
 
-@pytest.mark.long
 def test_events_larger_than_the_log_and_binary_acknowledgements_cross_workers(serve):
     sender, server = serve(), serve()
     sid, answers, data = server.manager.connect("a", "/"), Queue(), bytes(range(256)) * 120_000
@@ -186,7 +180,6 @@ def test_events_larger_than_the_log_and_binary_acknowledgements_cross_workers(se
     assert sender.manager.counters == server.manager.counters == {}
 
 
-@pytest.mark.long
 def test_a_server_listens_again_after_its_member_was_closed(serve):
     sender, server = serve(), serve()
     server.enter_room(server.manager.connect("a", "/"), "room")
@@ -222,7 +215,6 @@ def test_an_async_server_starts_its_member_outside_of_the_event_loop(monkeypatch
         asyncio.run(connect())
 
 
-@pytest.mark.long
 def test_workers_of_a_release_without_topics_for_rooms_reach_ours_and_back(
     options, start_worker, tmp_path
 ):
@@ -247,7 +239,6 @@ def test_workers_of_a_release_without_topics_for_rooms_reach_ours_and_back(
     assert bystander.run("delivered") == before + 1
 
 
-@pytest.mark.long
 def test_an_emit_lists_the_members_only_after_they_have_changed(serve, monkeypatch):
     sender, listed, members = serve(), [], BlockingCluster.members
     cluster, clock = sender.manager.start(), numbers()
@@ -262,7 +253,6 @@ def test_an_emit_lists_the_members_only_after_they_have_changed(serve, monkeypat
     assert 2 <= len(listed) <= 2 * len(versions)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("write_only", [True, False])
 @pytest.mark.parametrize("is_async", [True, False])
 def test_a_manager_says_why_it_will_not_hear_an_acknowledgement(is_async, write_only, caplog):

@@ -12,6 +12,8 @@ from trio_gossip._process.django_caches import call_with_own_caches
 
 Local = pytest.importorskip("asgiref.local").Local
 
+pytestmark = pytest.mark.long  # asgiref comes with the dependency group `servers`
+
 
 class Caches:
     """One cache, whose client is made on first use."""

@@ -57,6 +57,7 @@ def test_calls_on_asyncio(spans):
     assert not spans.errors()
 
 
+@pytest.mark.long
 def test_suppressed_calls_have_no_client_span(spans):
     utils = pytest.importorskip("opentelemetry.instrumentation.utils")
     with start_member("a", HERE, tags=TAGS) as a:
