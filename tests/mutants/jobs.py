@@ -4,8 +4,8 @@ import math
 
 from tests.mutants.catalogue import mutant
 from trio_gossip.services._jobs.board import Board
+from trio_gossip.services._jobs.peer_counts import PeerCounts
 from trio_gossip.services._jobs.periodic import PeriodicDuty
-from trio_gossip.services._jobs.quorum import Quorum
 from trio_gossip.services._jobs.tables import Tables
 
 
@@ -19,7 +19,7 @@ def a_job_starts_before_its_claim_is_acknowledged(patch):
 @mutant("slip: the record of a period is written, but not waited for")
 def a_period_runs_before_its_record_is_acknowledged(patch):
     """Run a period that no peer knows of, so that a successor runs it again after a crash."""
-    patch.wrap(Quorum, "acknowledged", lambda original, self, jobs, now: list(jobs))
+    patch.wrap(PeerCounts, "acknowledged", lambda original, self, jobs, now: list(jobs))
 
 
 @mutant("slip: an acknowledged record is taken for one that nobody contradicts")

@@ -8,7 +8,7 @@ import trio
 
 from tests.runtime.jobs.migration import Migration
 from trio_gossip import JobFailedError, LocalProtocolError, current_job
-from trio_gossip.services._jobs import records
+from trio_gossip.services._jobs import archive
 
 
 @pytest.mark.long
@@ -113,7 +113,7 @@ async def test_a_function_that_finishes_in_spite_of_its_cancellation_has_succeed
 
 @pytest.mark.long
 async def test_forgetting_a_finished_job_is_logged_and_counted(three, monkeypatch, caplog):
-    monkeypatch.setattr(records, "SPARE_RECORDS_MAX", 2)
+    monkeypatch.setattr(archive, "SPARE_RECORDS_MAX", 2)
     for key in "xyz":
         await three[0].run_once(key, trio.sleep, 0)
     await trio.sleep(1)

@@ -9,7 +9,7 @@ import trio
 import trio_gossip
 from tests.runtime.jobs.counting import counted
 from trio_gossip import LocalProtocolError, current_job
-from trio_gossip.services._jobs import records
+from trio_gossip.services._jobs import archive
 
 STORE = {"store": "gossip.db"}
 
@@ -119,7 +119,7 @@ async def test_a_forgotten_record_leaves_the_file(gossip_network, monkeypatch):
 
     async with gossip_network.clusters("a", **STORE) as (a,):
         with monkeypatch.context() as patch:
-            patch.setattr(records, "SPARE_RECORDS_MAX", 2)
+            patch.setattr(archive, "SPARE_RECORDS_MAX", 2)
             for key in "xyz":
                 await a.run_once(key, migrate)
             await gossip_network.run_for(1)

@@ -297,7 +297,7 @@ def test_only_voters_count_for_a_lease():
     board = world.boards["a"]
     job = board.offer(JobSpec("job", majority_of=3, voters="role=voter"), world.now - 10)
     world.exchange()
-    assert {peer.member.name for peer in board.quorum.voters_of(board.leased)} == {*"cde"}
+    assert {peer.member.name for peer in board.peer_counts.voters_of(board.leased)} == {*"cde"}
     for without, is_revoked in (("bc", False), ("cd", True)):
         for _ in range(5):
             world.now += 1

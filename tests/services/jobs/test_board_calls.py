@@ -19,8 +19,8 @@ from tests.services.jobs.ranked import (
     Ranked,
 )
 from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip.services._jobs import archive
 from trio_gossip.services._jobs import board as board_module
-from trio_gossip.services._jobs import records as records_module
 from trio_gossip.services._jobs.job import JobSpec
 from trio_gossip.services._jobs.record import JobRecord, Mark
 from trio_gossip.services._jobs.wire import DONE, FOLLOWED, NO_PERIOD, PRESENT
@@ -112,7 +112,7 @@ def test_a_success_ends_only_a_once_only_job(spec, is_running):
 
 @pytest.mark.parametrize(("holders", "is_kept"), [("a", True), ("b", True), ("", False)])
 def test_the_limit_on_records_spares_the_jobs_of_any_member(monkeypatch, holders, is_kept):
-    monkeypatch.setattr(records_module, "SPARE_RECORDS_MAX", 0)
+    monkeypatch.setattr(archive, "SPARE_RECORDS_MAX", 0)
     world = Ranked("ab")
     for name in holders:
         world.call(PERIODIC, name)

@@ -18,7 +18,7 @@ from tests.services.jobs.ranked import (
     Ranked,
 )
 from trio_gossip.services._jobs.job import JobPhase, Offer
-from trio_gossip.services._jobs.quorum import MUTE_SECONDS
+from trio_gossip.services._jobs.peer_counts import MUTE_SECONDS
 from trio_gossip.services._jobs.wire import PRESENT
 
 

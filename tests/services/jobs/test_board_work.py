@@ -70,7 +70,7 @@ def test_a_changed_member_reevaluates_only_leased_jobs_whose_votes_change(change
 
 def test_a_job_without_a_lease_counts_no_voters():
     world = Ranked("ab")
-    with spy(world["a"].quorum, "alive") as alive:
+    with spy(world["a"].peer_counts, "alive") as alive:
         assert world.call(PLAIN, "a").is_running
     assert not alive.called
 

@@ -5,7 +5,7 @@ import math
 import pytest
 
 from tests.services.jobs.ranked import LEASED, LEGACY, NEWS, ONCE, PERIODIC, SUSPECT, Ranked
-from trio_gossip.services._jobs.quorum import SILENT_SECONDS
+from trio_gossip.services._jobs.peer_counts import SILENT_SECONDS
 
 
 def isolate(world):
@@ -21,14 +21,14 @@ def write_unheard(world, spec):
 
 
 def is_acknowledged(world, job):
-    return world["a"].quorum.acknowledged([job], world.now) == [job]
+    return world["a"].peer_counts.acknowledged([job], world.now) == [job]
 
 
 def test_an_isolated_member_counts_no_vote_but_its_own():
     world = Ranked("abc")
-    assert world["a"].quorum.alive(LEASED) == 3
+    assert world["a"].peer_counts.alive(LEASED) == 3
     isolate(world)
-    assert world["a"].quorum.alive(LEASED) == 1
+    assert world["a"].peer_counts.alive(LEASED) == 1
 
 
 @pytest.mark.parametrize(
@@ -40,7 +40,7 @@ def test_only_a_legacy_peer_that_is_alive_votes_without_responding(changes, star
     world = Ranked("ab")
     world.change("b", **changes)
     job = world["a"].offer(LEASED, world.now)
-    assert world["a"].quorum.lease_start(job, world["a"].tables.head + 1) == start
+    assert world["a"].peer_counts.lease_start(job, world["a"].tables.head + 1) == start
 
 
 def test_a_suspect_holds_up_a_record_only_until_it_has_been_silent_for_a_while():

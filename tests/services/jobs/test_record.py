@@ -8,7 +8,8 @@ from hypothesis import strategies as st
 
 from tests.services.jobs.boards import Boards
 from trio_gossip.codec import DecodeError
-from trio_gossip.services._jobs import records as records_module
+from trio_gossip.services._jobs import archive
+from trio_gossip.services._jobs.archive import Archive
 from trio_gossip.services._jobs.job import JobSpec
 from trio_gossip.services._jobs.record import (
     ERROR_BYTES_MAX,
@@ -25,7 +26,6 @@ from trio_gossip.services._jobs.record import (
     without_details,
 )
 from trio_gossip.services._jobs.record_codec import decode_record_untrusted, encode_record
-from trio_gossip.services._jobs.records import Records
 from trio_gossip.services._jobs.wire import JOB_BYTES_MAX, parse_untrusted
 
 FEW = st.integers(1, 3)
@@ -124,8 +124,8 @@ def test_a_malformed_record_is_rejected(data):
 
 
 def test_only_the_oldest_records_of_one_kind_that_nobody_offers_are_dropped(monkeypatch):
-    monkeypatch.setattr(records_module, "SPARE_RECORDS_MAX", 2)
-    records, dropped = Records(lambda name: name == b"offered"), []
+    monkeypatch.setattr(archive, "SPARE_RECORDS_MAX", 2)
+    records, dropped = Archive(lambda name: name == b"offered"), []
     records.on_drop.append(lambda name, _: dropped.append(name))
     records.merge(b"offered", JobRecord(1, is_done=True))
     records.merge(b"periodic", JobRecord(1, mark=Mark(1, 1)))

@@ -19,7 +19,7 @@ from tests.services.jobs.served import RETRY, Served
 from trio_gossip._model.members import MemberState
 from trio_gossip.engine._service import MOMENT, RequestRefusedError
 from trio_gossip.services._jobs import wire
-from trio_gossip.services._jobs.quorum import MUTE_SECONDS
+from trio_gossip.services._jobs.peer_counts import MUTE_SECONDS
 from trio_gossip.services._jobs.service import OBJECTION_PAUSES, RENEWALS
 from trio_gossip.services._jobs.wire import DELETED, Row, parse_untrusted
 
@@ -34,7 +34,7 @@ def unanswered():
 
 
 def is_mute(world):
-    return world["a"].quorum.reach(world.now).is_mute
+    return world["a"].peer_counts.reach(world.now).is_mute
 
 
 def test_a_change_reaches_each_peer_with_one_request():

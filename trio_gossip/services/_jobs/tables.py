@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from trio_gossip._model.members import Member
-    from trio_gossip.services._jobs.records import Records
+    from trio_gossip.services._jobs.archive import Archive
     from trio_gossip.services._jobs.scores import Numbers
 
 ROWS_MAX: Final = 16_384
@@ -264,7 +264,7 @@ class Tables:
         fence: The highest known fencing token.
     """
 
-    def __init__(self, records: Records, changed: Callable[[bytes, Row], None]) -> None:
+    def __init__(self, records: Archive, changed: Callable[[bytes, Row], None]) -> None:
         self.peers: dict[str, Peer] = {}
         self.lingering: list[Peer] = []
         self.by_job: dict[bytes, dict[Peer, Row]] = {}

@@ -51,7 +51,7 @@ class _Voters(NamedTuple):
     alive: int
 
 
-class Quorum:
+class PeerCounts:
     """The peers whose responses count for a job."""
 
     def __init__(self, tables: Tables) -> None:

@@ -24,7 +24,7 @@ class _Spare(NamedTuple):
     name: bytes
 
 
-class Records:
+class Archive:
     """The records of all known jobs, by name.
 
     All members drop the same records, the oldest by serial. So a dropped record that arrives again
