@@ -112,7 +112,9 @@ def test_a_timeout_between_attempts_counts_once_for_the_name(members, key, monke
     a, b = members
     outcomes = []
     tally = b._inside._driver.rpc_client.tally
-    monkeypatch.setattr(type(tally), "record", lambda own, *call: outcomes.append((own, *call[:2])))
+    monkeypatch.setattr(
+        type(tally), "record", lambda own, *call, **_: outcomes.append((own, *call[:2]))
+    )
     hold(a)
     hold(b)
     with pytest.raises(CallTimeoutError):
@@ -221,7 +223,9 @@ def test_a_timeout_of_the_first_attempt_counts_once_for_the_name(members, key, m
     a.answers("slow")(lambda _: finish.wait(PATIENCE) and b"")
     outcomes = []
     tally = b._inside._driver.rpc_client.tally
-    monkeypatch.setattr(type(tally), "record", lambda own, *call: outcomes.append((own, *call[:2])))
+    monkeypatch.setattr(
+        type(tally), "record", lambda own, *call, **_: outcomes.append((own, *call[:2]))
+    )
     try:
         with pytest.raises(CallTimeoutError):
             b.ask_owner(key, "slow", timeout=0.1)

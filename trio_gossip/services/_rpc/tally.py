@@ -260,13 +260,14 @@ class CallTally:
         self._side: Side = side
         self._rings: dict[str | None, _Ring] = {}
 
-    def record(  # noqa: PLR0917 - the facts of one attempt, passed as they are for every call
+    def record(
         self,
         name: str,
         outcome: str,
         seconds: float,
         now: float,
         error: str = "",
+        *,
         member: str = "",
         has_items: bool = False,
     ) -> None:
