@@ -63,15 +63,21 @@ async def test_a_pause_stops_handlers_and_added_jobs_until_it_ends(gossip_networ
 async def test_what_a_handler_starts_in_another_member_pauses_with_that_one(
     gossip_network, ticks, paused
 ):
+    started = trio.Event()
+
+    async def job():
+        started.set()
+        await tick(ticks, "job")
+
     async with gossip_network.clusters("a", "b") as (a, _):
 
         @a.answers("revive")
         async def revive(_):
             b = await gossip_network.restart("b")
-            b.add_singleton("job", tick, ticks, "job")
+            b.add_singleton("job", job)
 
         await a.ask("a", "revive")
-        await trio.sleep(5)
+        await started.wait()
         ticks.clear()
         with gossip_network.pause(paused):
             await trio.sleep(3)
