@@ -17,8 +17,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.compatibility.versions import unpack
 from tests.hosts import hosts
-from tests.project.mixed import ROOT, unpack
+from tests.project.files import ROOT
 from trio_gossip_transports import Key, Keyring
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -151,7 +152,7 @@ def test_each_application_is_one_cluster_after_every_step(tmp_path, seed, with_k
 
 @pytest.mark.parametrize("with_keys", [False, True])
 def test_old_and_new_members_find_each_other_wherever_two_old_ones_do(tmp_path, with_keys):
-    versions = {"new": ROOT, "old": unpack("b6d79b4", tmp_path / "old")}
+    versions = {"new": ROOT, "old": unpack("0.4", tmp_path / "old")}
     with site(tmp_path, versions, with_keys=with_keys) as running:
         for first, second in (("old", "new"), ("new", "old")):
             for seed_is_late in (False, True):

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.compatibility.mixed import lasting_port
 from tests.contrib.worker import Worker
-from tests.project.mixed import lasting_port
 from trio_gossip import start_member
 
 

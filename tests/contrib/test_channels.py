@@ -15,8 +15,8 @@ pytest.importorskip("channels")
 from asgiref.sync import async_to_sync
 from channels.exceptions import ChannelFull
 
+from tests.compatibility.versions import unpack
 from tests.contrib.worker import lose_hints
-from tests.project.mixed import unpack
 from trio_gossip import LocalProtocolError, start_member
 from trio_gossip.contrib import _router
 from trio_gossip.contrib.channels import GossipChannelLayer
@@ -332,7 +332,7 @@ async def test_malformed_messages_and_gaps_are_counted(make, seed, options, capl
 def test_workers_of_a_release_without_split_messages_reach_ours_and_back(
     options, start_worker, tmp_path
 ):
-    old = start_worker("channels", code=unpack("b6d79b4", tmp_path), **options)
+    old = start_worker("channels", code=unpack("0.4", tmp_path), **options)
     workers = [old, start_worker("channels", **options)]
     channels = [worker.run("connect") for worker in workers]
     for sender, channel in zip(workers, reversed(channels), strict=True):

@@ -19,8 +19,8 @@ pytest.importorskip("socketio")
 
 import socketio
 
+from tests.compatibility.versions import unpack
 from tests.project.files import ROOT
-from tests.project.mixed import unpack
 from trio_gossip import BlockingCluster
 from trio_gossip.codec._services import FEATURES_SHIFT, HINTS_CAPABILITY
 from trio_gossip.contrib import _member, _rooms
@@ -218,7 +218,7 @@ def test_an_async_server_starts_its_member_outside_of_the_event_loop(monkeypatch
 def test_workers_of_a_release_without_topics_for_rooms_reach_ours_and_back(
     options, start_worker, tmp_path
 ):
-    old = start_worker("socketio", code=unpack("b6d79b4", tmp_path), **options)
+    old = start_worker("socketio", code=unpack("0.4", tmp_path), **options)
     workers = [old, *(start_worker("socketio", **options) for _ in range(2))]
     sids = [worker.run("connect") for worker in workers]
     for worker, sid in zip(workers, sids, strict=True):

@@ -15,7 +15,7 @@ import pytest
 import trio
 
 from tests.cli.certificate_files import write_member
-from tests.project.mixed import lasting_port
+from tests.compatibility.mixed import lasting_port
 from trio_gossip import GossipError, open_member
 from trio_gossip._model.tags import pack_tags
 from trio_gossip_transports import Key, Keyring

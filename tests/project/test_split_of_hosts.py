@@ -10,13 +10,13 @@ from pathlib import Path
 import pytest
 
 from tests.cli.processes import run
+from tests.compatibility.versions import unpack
 from tests.hosts import hosts
-from tests.project.mixed import ROOT, unpack
+from tests.project.files import ROOT
 
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
 
 HERE = Path(__file__).parent
-VERSION_0_8 = "eeae6e2"
 ADDRESSES = {"one.test": "10.9.0.1", "two.test": "10.9.0.2", "three.test": "10.9.0.3"}
 NAME_SERVER = "10.9.0.4"
 WITH_RESOLVER = [
@@ -138,7 +138,7 @@ def test_two_of_three_hosts_serve_and_the_third_catches_up(site):
 
 
 def test_a_member_of_0_8_is_the_referee(site, tmp_path):
-    referee = site.start("referee", "one.test", code=unpack(VERSION_0_8, tmp_path / "old"))
+    referee = site.start("referee", "one.test", code=unpack("0.8", tmp_path / "old"))
     near = [site.start("b", "two.test", quorum=["one.test"]), referee]
     far = [site.start(name, "three.test", quorum=["one.test"]) for name in ("c", "d")]
     check_split(site, near, far)

@@ -10,7 +10,7 @@ from contextlib import AsyncExitStack
 import pytest
 import trustme
 
-from tests.project.mixed import unpack
+from tests.compatibility.versions import unpack
 from trio_gossip import Keyring, open_member, start_member
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -75,9 +75,9 @@ sys.stdin.read()
 """
 
 
-@pytest.mark.parametrize("commit", ["c5995c5", "b6d79b4", "7aa067c"])
-def test_an_earlier_release_accepts_the_chunks_of_a_long_call(commit, tmp_path):
-    unpack(commit, tmp_path)
+@pytest.mark.parametrize("version", ["0.3", "0.4", "0.5"])
+def test_an_earlier_release_accepts_the_chunks_of_a_long_call(version, tmp_path):
+    unpack(version, tmp_path)
     path = os.pathsep.join([str(tmp_path), str(tmp_path / "transports")])
     payload = os.urandom(SIZE)
     with (

@@ -11,7 +11,9 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from tests.project.mixed import PATIENCE, ROOT, unpack
+from tests.compatibility.mixed import PATIENCE
+from tests.compatibility.versions import unpack
+from tests.project.files import ROOT
 from tests.spans import paths, record_spans
 from trio_gossip import start_member
 from trio_gossip._runtime.rpc import client
@@ -19,7 +21,6 @@ from trio_gossip._util.version import VERSION
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
-OLD = "7aa067c"
 INSTRUMENT = ("-c", "from opentelemetry.instrumentation.auto_instrumentation import run; run()")
 
 
@@ -80,12 +81,12 @@ def test_a_request_to_fastapi_that_calls_another_process_is_one_trace(start, tmp
 
 @pytest.mark.parametrize("peer", ["untraced", "old", "old, taken for its predecessor"])
 def test_calls_pass_to_and_from_a_member_that_does_not_trace(start, tmp_path, monkeypatch, peer):
-    code = ROOT if peer == "untraced" else unpack(OLD, tmp_path)
+    code = ROOT if peer == "untraced" else unpack("0.5", tmp_path)
     if "predecessor" in peer:  # as after a rollback, before the restart is known
         monkeypatch.setattr(client, "supports", lambda *_: True)
     with record_spans() as spans, start_member("new", "127.0.0.1:0", tags={"role": "new"}) as new:
         new.answers("work")(lambda _: b"new")
-        program = ROOT / "tests" / "project" / "calling.py"
+        program = ROOT / "tests" / "compatibility" / "calling.py"
         other = start(program, "other", str(new.local.address), path=[code, code / "transports"])
         other.stdout.readline()
         new.within(PATIENCE).wait_member("other")

@@ -10,11 +10,12 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from tests.project.mixed import PATIENCE, ROOT, lasting_port, unpack
+from tests.compatibility.mixed import PATIENCE, lasting_port
+from tests.compatibility.versions import unpack
+from tests.project.files import ROOT
 
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
 
-VERSION_0_8 = "eeae6e2"
 
 PROGRAM = """
 import sys
@@ -56,7 +57,7 @@ def table_of_two_workers(http):
 
 @pytest.mark.parametrize("names", [("old", "new"), ("new", "old")], ids="-then-".join)
 def test_either_version_serves_the_figures_of_both(names, tmp_path):
-    codes = {"old": unpack(VERSION_0_8, tmp_path), "new": ROOT}
+    codes = {"old": unpack("0.8", tmp_path), "new": ROOT}
     http = f"127.0.0.1:{lasting_port()}"
     with ExitStack() as stack:
         for name in names:

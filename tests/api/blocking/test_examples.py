@@ -8,8 +8,8 @@ import pytest
 
 import trio_gossip
 import trio_gossip_transports
+from tests.compatibility.versions import unpack
 from tests.project.files import ROOT
-from tests.project.mixed import unpack
 from trio_gossip import open_member, start_member
 
 pytestmark = pytest.mark.sockets
@@ -19,16 +19,16 @@ SOON = 30
 
 
 @pytest.fixture
-def commit():
-    return "c5995c5"
+def version():
+    return "0.3"
 
 
 @pytest.fixture
-def examples(commit, tmp_path):
-    """Return the examples directory of a released commit or of the working tree."""
-    if commit == "today":
+def examples(version, tmp_path):
+    """Return the examples directory of a released version or of the working tree."""
+    if version == "today":
         return ROOT / "docs" / "examples"
-    return unpack(commit, tmp_path, ["docs/examples"]) / "docs" / "examples"
+    return unpack(version, tmp_path, ["docs/examples"]) / "docs" / "examples"
 
 
 @pytest.fixture
@@ -53,7 +53,7 @@ def names(a):
 
 
 @pytest.mark.long  # only the long tier installs fastapi
-@pytest.mark.parametrize("commit", ["today", "c5995c5"])
+@pytest.mark.parametrize("version", ["today", "0.3"])
 def test_a_fastapi_worker_is_a_member_while_it_serves(run):
     pytest.importorskip("fastapi")
     a, run_example = run

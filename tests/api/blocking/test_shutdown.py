@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.project.mixed import unpack
+from tests.compatibility.versions import unpack
 from trio_gossip import open_member, start_member
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -173,7 +173,7 @@ print(len(cluster.shared.items()))
 
 
 def test_writes_are_flushed_to_a_member_of_an_earlier_commit(tmp_path, caplog):
-    unpack("c5995c5", tmp_path)
+    unpack("0.3", tmp_path)
     path = os.pathsep.join([str(tmp_path), str(tmp_path / "transports")])
     with subprocess.Popen(
         [sys.executable, "-c", OLD_MEMBER],

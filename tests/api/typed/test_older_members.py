@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from tests.api.typed.game import GOOD, ILLEGAL, MOVE, Board, IllegalMoveError
-from tests.project.mixed import unpack
+from tests.compatibility.versions import unpack
 from trio_gossip import AnswerError, start_member
 
 OLD_MEMBER = """
@@ -39,7 +39,7 @@ def test_each_side_calls_the_other_and_an_older_caller_gets_an_answer_error(tmp_
     def refuse(move):
         raise IllegalMoveError(move)
 
-    unpack("7aa067c", tmp_path)
+    unpack("0.5", tmp_path)
     path = os.pathsep.join([str(tmp_path), str(tmp_path / "transports")])
     with start_member("new", "127.0.0.1:0", leave_linger=0) as new:
         new.answers(MOVE)(refuse)

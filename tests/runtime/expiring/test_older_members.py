@@ -8,8 +8,9 @@ from contextlib import contextmanager
 import pytest
 import trio
 
-from tests.project.mixed import HOST, PATIENCE, unpack
-from tests.project.old_members import old_member
+from tests.compatibility.mixed import HOST, PATIENCE
+from tests.compatibility.old_members import old_member
+from tests.compatibility.versions import unpack
 from trio_gossip import LocalProtocolError, open_member, start_member
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -59,7 +60,7 @@ with start_member(name, address, join=seeds, leave_linger=0) as member:
 
 @pytest.fixture(scope="module")
 def code(tmp_path_factory):
-    return unpack("6fd2cc7", tmp_path_factory.mktemp("old"))
+    return unpack("0.6", tmp_path_factory.mktemp("old"))
 
 
 def start(name, **options):
@@ -137,7 +138,7 @@ def holder(release, code, name, *seeds):
 
 
 def test_keys_pass_in_both_directions_beside_version_0_7(tmp_path, caplog):
-    code = unpack("731bfc7", tmp_path)
+    code = unpack("0.7", tmp_path)
     with holder_of_0_7(code, "old") as (address, ask_old):
         ask_old("flush first")
         with start("new", join=[address]) as new:
@@ -166,7 +167,7 @@ def test_keys_pass_in_both_directions_beside_version_0_7(tmp_path, caplog):
 
 
 def test_version_0_7_misses_only_the_large_values_and_stops_further_ones(tmp_path, caplog):
-    code = unpack("731bfc7", tmp_path)
+    code = unpack("0.7", tmp_path)
     with start("new") as new:
         revoked(new).set("large", LARGE)
         revoked(new).set_text("small", "1")
@@ -181,7 +182,7 @@ def test_version_0_7_misses_only_the_large_values_and_stops_further_ones(tmp_pat
 
 
 def test_a_large_value_in_a_store_outlasts_a_rollback_unless_its_key_is_written(tmp_path):
-    code = unpack("731bfc7", tmp_path)
+    code = unpack("0.7", tmp_path)
     with start("a", store=tmp_path / "gossip.db") as member:
         for key in ("kept", "deleted"):
             revoked(member).set(key, LARGE)
@@ -212,6 +213,6 @@ def test_version_0_8_gets_the_newest_values_of_a_backlog(tmp_path):
             assert (ask_old("get counter"), ask_old("get first")) == ("39", "None")
             assert new.statistics().engine.counters["expiring_write_superseded"] > 0
 
-    with holder("0.8", unpack("eeae6e2", tmp_path), "old") as (address, ask_old):
+    with holder("0.8", unpack("0.8", tmp_path), "old") as (address, ask_old):
         ask_old("flush first")
         trio.run(rewrite, address, ask_old)

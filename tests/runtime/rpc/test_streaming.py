@@ -11,7 +11,9 @@ from itertools import count, islice
 import pytest
 import trio
 
-from tests.project.mixed import PATIENCE, ROOT, unpack
+from tests.compatibility.mixed import PATIENCE
+from tests.compatibility.versions import unpack
+from tests.project.files import ROOT
 from tests.spans import record_spans
 from trio_gossip import (
     AnswerError,
@@ -204,9 +206,9 @@ def test_a_member_without_streams_gives_and_gets_a_clear_error(tmp_path):
                 for _ in range(2):  # one of its call numbers has the bit of a stream
                     assert "call it with stream()" in await command("ask new")
 
-    code = unpack("6fd2cc7", tmp_path)
+    code = unpack("0.6", tmp_path)
     with subprocess.Popen(
-        [sys.executable, ROOT / "tests/project/calling.py", "old"],
+        [sys.executable, ROOT / "tests/compatibility/calling.py", "old"],
         env={**os.environ, "PYTHONPATH": f"{code}{os.pathsep}{code / 'transports'}"},
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,

@@ -13,7 +13,7 @@ import pytest
 import trio
 
 from tests.cli.processes import agent, refusal, run, run_python
-from tests.project.mixed import PATIENCE
+from tests.compatibility.mixed import PATIENCE
 from trio_gossip import Config, ConfigError, open_member, serve_cluster, start_member
 from trio_gossip._bootstrap import member as bootstrap
 from trio_gossip._bootstrap.first_join import first_join

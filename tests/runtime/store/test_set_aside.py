@@ -6,7 +6,8 @@ import sys
 
 import pytest
 
-from tests.project.mixed import PATIENCE, unpack
+from tests.compatibility.mixed import PATIENCE
+from tests.compatibility.versions import unpack
 from trio_gossip import LocalProtocolError, start_member
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -38,7 +39,7 @@ trio.run(main)
 
 
 def test_keys_that_are_set_aside_are_named_listed_and_restored(tmp_path, caplog):
-    code = unpack("6fd2cc7", tmp_path / "old")
+    code = unpack("0.6", tmp_path / "old")
     env = os.environ | {"PYTHONPATH": f"{code}{os.pathsep}{code / 'transports'}"}
     command = [sys.executable, "-c", WRITER]
     subprocess.run(command, cwd=tmp_path, env=env, check=True, timeout=PATIENCE)

@@ -12,12 +12,12 @@ pytestmark = pytest.mark.long
 
 @pytest.fixture(scope="module")
 def released(tmp_path_factory):
-    return Build.of_commit(ReleasedProgram, RELEASED, tmp_path_factory.mktemp("released"))
+    return Build.of_version(ReleasedProgram, RELEASED, tmp_path_factory.mktemp("released"))
 
 
 @pytest.fixture(scope="module")
 def previous(tmp_path_factory):
-    return Build.of_commit(PreviousProgram, PREVIOUS, tmp_path_factory.mktemp("previous"))
+    return Build.of_version(PreviousProgram, PREVIOUS, tmp_path_factory.mktemp("previous"))
 
 
 @pytest.mark.history(16)

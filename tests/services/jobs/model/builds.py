@@ -1,10 +1,10 @@
-"""The jobs code of the working tree, or of a commit, loaded side by side in one process."""
+"""The jobs code of the working tree, or of an old version, loaded side by side in one process."""
 
 import importlib
 import sys
 from functools import cache
 
-from tests.project.mixed import unpack
+from tests.compatibility.versions import unpack
 
 MODULES = (
     *("_model.addresses", "_model.errors", "_model.members", "_model.tags"),
@@ -36,8 +36,8 @@ class Build:
         self._member = cache(self._make_member)
 
     @classmethod
-    def of_commit(cls, program, commit, folder):
-        return cls(program, unpack(commit, folder, ("trio_gossip",)))
+    def of_version(cls, program, version, folder):
+        return cls(program, unpack(version, folder, ("trio_gossip",)))
 
     def member(self, process, *, is_suspect):
         return self._member(process.name, process.life, process.tags, is_suspect)

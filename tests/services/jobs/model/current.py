@@ -2,7 +2,7 @@
 
 from tests.services.jobs.model.program import LEASE, Program
 
-PREVIOUS = "7aa067c"
+PREVIOUS = "0.5"
 
 
 class CurrentProgram(Program):

@@ -344,8 +344,8 @@ class History:
 def main(arguments):
     count, first = (*(int(each) for each in arguments if each.isdigit()), 0)[:2]
     with tempfile.TemporaryDirectory() as folder:
-        released = Build.of_commit(ReleasedProgram, RELEASED, Path(folder, "one"))
-        previous = Build.of_commit(PreviousProgram, PREVIOUS, Path(folder, "other"))
+        released = Build.of_version(ReleasedProgram, RELEASED, Path(folder, "one"))
+        previous = Build.of_version(PreviousProgram, PREVIOUS, Path(folder, "other"))
     build = released if "--released" in arguments else Build(CurrentProgram)
     faults, seeds, totals = Counter(), defaultdict(list), Counter()
     for seed in range(first, first + count):

@@ -1,4 +1,4 @@
-"""The loops of ``_runtime/jobs.py`` in the release b6d79b4, which is written for trio.
+"""The loops of ``_runtime/jobs.py`` in release 0.4, which is written for trio.
 
 That release has no ``run_once``, so ``run_while_owner`` stands in for it, and all members vote.
 """
@@ -7,7 +7,7 @@ import math
 
 from tests.services.jobs.model.program import LEASE, Program
 
-RELEASED = "b6d79b4"
+RELEASED = "0.4"
 
 
 class ReleasedProgram(Program):

@@ -12,7 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.project.mixed import HOST, PATIENCE, ROOT, lasting_port, unpack
+from tests.compatibility.mixed import HOST, PATIENCE, lasting_port
+from tests.compatibility.versions import unpack, versions_since
+from tests.project.files import ROOT
 from trio_gossip._util.version import VERSION
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -81,9 +83,9 @@ class Hosts(ExitStack):
             assert self._changed.wait_for(condition, PATIENCE), list(self._running)
 
 
-def upgrade_and_roll_back(commit, tmp_path):
+def upgrade_and_roll_back(version, tmp_path):
     """Play both deploys, check all but the expiring keys, and return the hosts."""
-    old = unpack(commit, tmp_path / "old")
+    old = unpack(version, tmp_path / "old")
     keygen = [sys.executable, "-m", "trio_gossip", "keygen", "--out", tmp_path / "cluster.keys"]
     subprocess.run(keygen, check=True, timeout=PATIENCE)
     with Hosts(tmp_path) as hosts:
@@ -119,22 +121,24 @@ def check_that_each_call_ran_once(hosts):
 
 
 def test_an_upgrade_and_a_rollback_under_traffic_lose_nothing(tmp_path):
-    hosts = upgrade_and_roll_back("6fd2cc7", tmp_path)
+    hosts = upgrade_and_roll_back("0.6", tmp_path)
     upgraded = ["a1", "b1", "c1"]
     assert [name for name, it in hosts.reports.items() if it["tokens"]] == [*upgraded, "c4"]
     assert set(hosts.reports["c4"]["tokens"][0]) == set(hosts.written(upgraded))
 
 
 def test_an_upgrade_from_0_7_and_a_rollback_keep_the_expiring_keys_too(tmp_path):
-    hosts = upgrade_and_roll_back("731bfc7", tmp_path)
+    hosts = upgrade_and_roll_back("0.7", tmp_path)
     check_that_the_stores_have_all_expiring_keys(hosts)
 
 
-def test_an_upgrade_from_0_8_and_a_rollback_lose_nothing_and_repeat_nothing(tmp_path):
-    hosts = upgrade_and_roll_back("eeae6e2", tmp_path)
+@pytest.mark.parametrize("version", versions_since("0.8"))
+def test_an_upgrade_and_a_rollback_lose_nothing_and_repeat_nothing(version, tmp_path):
+    hosts = upgrade_and_roll_back(version, tmp_path)
     check_that_the_stores_have_all_expiring_keys(hosts)
-    deployed = ["0.8.0"] * 3 + [VERSION] * 3 + ["0.8.0"] * 3
-    assert hosts.all("version") == [*deployed, "0.8.0", VERSION]
+    old = f"{version}.0"
+    deployed = [old] * 3 + [VERSION] * 3 + [old] * 3
+    assert hosts.all("version") == [*deployed, old, VERSION]
 
 
 def check_that_the_stores_have_all_expiring_keys(hosts):

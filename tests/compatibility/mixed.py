@@ -1,6 +1,5 @@
 """A cluster of real processes, some of which run an older version of the code."""
 
-import io
 import json
 import os
 import random
@@ -8,32 +7,13 @@ import socket
 import subprocess
 import sys
 import threading
-import zipfile
 from contextlib import suppress
 from pathlib import Path
 
-import pytest
-
-ROOT = Path(__file__).resolve().parents[2]
 PROGRAM = Path(__file__).with_name("reporting_member.py")
 HOST = "127.0.0.1"
 PATIENCE = 60.0
 """Timeout in real seconds for every wait."""
-
-
-def unpack(commit, folder, paths=("trio_gossip", "transports")):
-    """Extract the code of a commit from the git history, or skip the test if it is unavailable."""
-    command = ["git", "archive", "--format=zip", commit, *paths]
-    try:
-        done = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
-    except FileNotFoundError:
-        pytest.skip("needs git to extract the older version from the history")
-    if done.returncode != 0:
-        why = done.stderr.decode().strip()
-        pytest.skip(f"no history with {commit[:7]}, as in a source archive or shallow clone: {why}")
-    with zipfile.ZipFile(io.BytesIO(done.stdout)) as archive:
-        archive.extractall(folder)
-    return folder
 
 
 def lasting_port():

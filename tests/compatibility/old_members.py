@@ -3,7 +3,7 @@
 import threading
 from contextlib import contextmanager
 
-from tests.project.mixed import PATIENCE, Life, lasting_port
+from tests.compatibility.mixed import PATIENCE, Life, lasting_port
 
 
 @contextmanager

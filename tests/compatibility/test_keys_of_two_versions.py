@@ -4,7 +4,7 @@ import runpy
 
 import pytest
 
-from tests.project.mixed import unpack
+from tests.compatibility.versions import unpack
 from tests.transports.encrypted_helpers import K1, K2, rotated, switched
 from trio_gossip_transports import Key, Keyring
 from trio_gossip_transports._encrypted.sealing import streams
@@ -14,7 +14,7 @@ PATH = "transports/trio_gossip_transports/_encrypted/sealing/streams.py"
 
 @pytest.fixture(scope="module")
 def versions(tmp_path_factory):
-    old = unpack("7aa067c", tmp_path_factory.mktemp("old"), [PATH]) / PATH
+    old = unpack("0.5", tmp_path_factory.mktemp("old"), [PATH]) / PATH
     return {"old": runpy.run_path(str(old)), "new": vars(streams)}
 
 

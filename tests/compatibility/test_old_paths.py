@@ -17,8 +17,8 @@ import pytest
 
 import trio_gossip
 import trio_gossip_transports
+from tests.compatibility.versions import unpack
 from tests.project.files import ROOT, project_files
-from tests.project.mixed import unpack
 from trio_gossip import Address, Config, JoinError, Member
 from trio_gossip._moved import MOVED
 from trio_gossip_transports import TLSPacketStatistics, TLSStatistics
@@ -64,7 +64,7 @@ def run(script, code=ROOT):
 
 @pytest.fixture(scope="module")
 def released(tmp_path_factory):
-    return unpack("c5995c5", tmp_path_factory.mktemp("released"))
+    return unpack("0.3", tmp_path_factory.mktemp("released"))
 
 
 @pytest.mark.long

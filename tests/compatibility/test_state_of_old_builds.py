@@ -6,8 +6,9 @@ import sys
 
 import pytest
 
-from tests.project.mixed import HOST, PATIENCE, unpack
-from tests.project.old_members import old_member
+from tests.compatibility.mixed import HOST, PATIENCE
+from tests.compatibility.old_members import old_member
+from tests.compatibility.versions import VERSIONS, unpack
 from trio_gossip import start_member
 from trio_gossip._util.version import VERSION
 
@@ -15,11 +16,11 @@ pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
 LONG = "x" * 5000
 
+SHOWN_AS_RANGE = {"0.1": "0.1 to 0.3", "0.2": "0.2 or 0.3", "0.3": "0.2 or 0.3"}
+"""The versions that a peer cannot tell apart."""
 
-@pytest.fixture(
-    scope="module",
-    params=["c75463d", "ceea515", "c5995c5", "b6d79b4", "6fd2cc7", "731bfc7", "eeae6e2"],
-)
+
+@pytest.fixture(scope="module", params=VERSIONS)
 def code(request, tmp_path_factory):
     return unpack(request.param, tmp_path_factory.mktemp("old"))
 
@@ -54,29 +55,15 @@ def test_a_member_is_ready_beside_a_build_without_state_and_leaves_its_keys_ther
         wait_until(lambda: ("StateChange", f"key {LONG}") in old.events)
 
 
-@pytest.mark.parametrize(
-    ("commit", "version"),
-    [
-        ("c75463d", "0.1 to 0.3"),
-        ("ceea515", "0.2 or 0.3"),
-        ("c5995c5", "0.2 or 0.3"),
-        ("b6d79b4", "0.4"),
-        ("7aa067c", "0.5"),
-        ("6fd2cc7", "0.6"),
-        ("731bfc7", "0.7"),
-        ("eeae6e2", "0.8"),
-    ],
-)
-def test_members_shows_the_version_of_an_older_member(
-    commit, version, tmp_path_factory, socket_folder
-):
+@pytest.mark.parametrize("version", VERSIONS)
+def test_members_shows_the_version_of_an_older_member(version, tmp_path_factory, socket_folder):
     control = socket_folder / "new.sock"
     command = [sys.executable, "-m", "trio_gossip", "members", "--json", "--control", control]
-    with old_member(unpack(commit, tmp_path_factory.mktemp("old"))) as (old, _):
+    with old_member(unpack(version, tmp_path_factory.mktemp("old"))) as (old, _):
         seeds = [f"{HOST}:{old.port}"]
         with start_member("new", f"{HOST}:0", meta=b"new", join=seeds, control=control) as new:
             new.within(PATIENCE).wait_ready()
             done = subprocess.run(command, capture_output=True, check=True, timeout=PATIENCE)
     shown = {each["name"]: each["version"] for each in json.loads(done.stdout)["members"]}
-    assert shown["old"] == version
+    assert shown["old"] == SHOWN_AS_RANGE.get(version, version)
     assert shown["new"] == VERSION.rpartition(".")[0]

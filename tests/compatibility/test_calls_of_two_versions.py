@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.project.mixed import PATIENCE, ROOT, unpack
+from tests.compatibility.mixed import PATIENCE
+from tests.compatibility.versions import unpack
+from tests.project.files import ROOT
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
-OLD = "c5995c5"
-"""A version without flow control."""
-RELEASE_0_7 = "731bfc7"
+WITHOUT_FLOW_CONTROL = "0.3"
 PROGRAM = Path(__file__).with_name("calling.py")
 OWNING = Path(__file__).with_name("owning.py")
 
@@ -23,8 +23,8 @@ OWNING = Path(__file__).with_name("owning.py")
 @pytest.fixture(scope="module")
 def versions(tmp_path_factory):
     return {
-        "old": unpack(OLD, tmp_path_factory.mktemp("old")),
-        "0.7": unpack(RELEASE_0_7, tmp_path_factory.mktemp("released")),
+        "old": unpack(WITHOUT_FLOW_CONTROL, tmp_path_factory.mktemp("old")),
+        "0.7": unpack("0.7", tmp_path_factory.mktemp("released")),
         "new": ROOT,
     }
 

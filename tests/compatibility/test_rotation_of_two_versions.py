@@ -9,7 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.project.mixed import HOST, ROOT, lasting_port, unpack
+from tests.compatibility.mixed import HOST, lasting_port
+from tests.compatibility.versions import unpack
+from tests.project.files import ROOT
 from trio_gossip_transports import Key, Keyring
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -19,7 +21,7 @@ PROGRAM = Path(__file__).with_name("rotating_member.py")
 
 def test_a_rotation_with_a_member_of_0_8_fails_at_most_its_first_calls(tmp_path):
     old_key = Key.generate()
-    codes = {"a": ROOT, "b": ROOT, "old": unpack("eeae6e2", tmp_path / "0.8")}
+    codes = {"a": ROOT, "b": ROOT, "old": unpack("0.8", tmp_path / "0.8")}
     processes = {}
     seeds = []
 

@@ -10,13 +10,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.project.job_worker import KEYS
-from tests.project.mixed import PATIENCE, ROOT, lasting_port, unpack
+from tests.compatibility.job_worker import KEYS
+from tests.compatibility.mixed import PATIENCE, lasting_port
+from tests.compatibility.versions import unpack
+from tests.project.files import ROOT
 from trio_gossip._runtime.jobs.ranking import Ranking
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
-OLD = "c5995c5"
 WORKER = Path(__file__).with_name("job_worker.py")
 
 
@@ -74,7 +75,7 @@ class Workers(ExitStack):
 
 @pytest.fixture(scope="module")
 def old(tmp_path_factory):
-    return unpack(OLD, tmp_path_factory.mktemp("old"))
+    return unpack("0.3", tmp_path_factory.mktemp("old"))
 
 
 @pytest.mark.parametrize("passes", ["streams", "datagrams"])

@@ -8,22 +8,24 @@ from contextlib import closing
 
 import pytest
 
-from tests.project.mixed import ROOT, MixedCluster, unpack
+from tests.compatibility.mixed import MixedCluster
+from tests.compatibility.versions import VERSIONS, unpack
+from tests.project.files import ROOT
 
 pytestmark = pytest.mark.sockets
 
-OLD = "c75463dda993329b81f20aec072c4f31e0a7202c"
-"""The commit of the older version. Use a later commit when the wire protocol version changes."""
+OLDEST = "0.1"
+"""The version of the old members. Use a later one when the wire protocol version changes."""
 
-BETWEEN = "ceea515"
-"""A later commit, which also has its own way of comparing state."""
+BETWEEN = "0.2"
+"""A later version, which also has its own way of comparing state."""
 
 of_each_version = pytest.mark.parametrize("version", ["old", "new"])
 
 
 @pytest.fixture(scope="module")
 def members(tmp_path_factory):
-    versions = {"old": unpack(OLD, tmp_path_factory.mktemp("old")), "new": ROOT}
+    versions = {"old": unpack(OLDEST, tmp_path_factory.mktemp("old")), "new": ROOT}
     with closing(MixedCluster(versions, size=3)) as cluster:
         cluster.complete()  # if this fails, the tests do not each wait for it again
         yield cluster
@@ -112,8 +114,8 @@ def test_a_version_without_rpc_refuses_calls_with_a_reason(tmp_path_factory):
 def test_state_converges_after_a_rolling_update(tmp_path_factory):
     """Each version writes, changes and deletes keys, including keys that another version wrote."""
     versions = {"new": ROOT}
-    for name, commit in (("old", OLD), ("between", BETWEEN)):
-        versions[name] = unpack(commit, tmp_path_factory.mktemp(name))
+    for name, version in (("old", OLDEST), ("between", BETWEEN)):
+        versions[name] = unpack(version, tmp_path_factory.mktemp(name))
     with closing(MixedCluster(versions, size=1)) as cluster:
         cluster.complete()
         state = {}
@@ -147,11 +149,11 @@ def test_state_converges_after_a_rolling_update(tmp_path_factory):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("commit", [OLD[:7], BETWEEN, "c5995c5", "6fd2cc7", "731bfc7", "eeae6e2"])
-def test_a_write_that_gossip_loses_is_repaired_between_versions(commit, tmp_path, monkeypatch):
+@pytest.mark.parametrize("version", VERSIONS)
+def test_a_write_that_gossip_loses_is_repaired_between_versions(version, tmp_path, monkeypatch):
     """Gossip never carries the key ``unheard``; see ``reporting_member.py``."""
     monkeypatch.setenv("MEMBER_SETTINGS", '{"push_pull_interval": 2.0}')
-    versions = {"old": unpack(commit, tmp_path), "new": ROOT}
+    versions = {"old": unpack(version, tmp_path), "new": ROOT}
     with closing(MixedCluster(versions, size=1)) as cluster:
         cluster.complete()
         # The later writes happen after the push/pull of the join.
@@ -161,18 +163,18 @@ def test_a_write_that_gossip_loses_is_repaired_between_versions(commit, tmp_path
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("commit", [OLD[:7], BETWEEN, "c5995c5", "b6d79b4"])
-def test_each_release_tolerates_features_and_cannot_hide_them(commit, tmp_path, monkeypatch):
+@pytest.mark.parametrize("version", ["0.1", "0.2", "0.3", "0.4"])
+def test_each_release_tolerates_features_and_cannot_hide_them(version, tmp_path, monkeypatch):
     """The new members join through old members only, which drop the features."""
     monkeypatch.setenv("MEMBER_CAPABILITY", str(1 << 300))
     monkeypatch.setenv("MEMBER_SETTINGS", '{"push_pull_interval": 1.0}')
-    with closing(MixedCluster({"old": unpack(commit, tmp_path), "new": ROOT}, size=2)) as cluster:
+    with closing(MixedCluster({"old": unpack(version, tmp_path), "new": ROOT}, size=2)) as cluster:
         cluster.complete()
         cluster.leave("new-2")
         cluster.complete()
-        for version in ("old", "new"):
-            cluster.do(f"{version}-1", "write", version, "value")
-            cluster.wait_all_report("StateChange", f"{version} value")
+        for writer in ("old", "new"):
+            cluster.do(f"{writer}-1", "write", writer, "value")
+            cluster.wait_all_report("StateChange", f"{writer} value")
         for name in ("new-1", "new-2"):
             cluster.do(name, "features")
             cluster.wait_report(name, "Features", "known")

@@ -1,0 +1,47 @@
+"""The table of versions is complete, and a missing commit fails a test only on request."""
+
+import re
+
+import pytest
+
+from tests.compatibility.versions import COMMITS, REQUIRE_VARIABLE, read_history, unpack
+from trio_gossip._util.version import VERSION
+from trio_gossip.codec._services import RELEASES
+
+SKIPPED = pytest.skip.Exception
+FAILED = pytest.fail.Exception
+
+
+def test_the_table_holds_whole_hashes_and_no_tags():
+    for commit in COMMITS.values():
+        assert re.fullmatch("[0-9a-f]{40}", commit)
+
+
+@pytest.mark.long
+def test_every_commit_of_the_table_is_an_ancestor():
+    commits_of_other_branches = read_history("rev-list", *COMMITS.values(), "--not", "HEAD")
+    assert not commits_of_other_branches
+
+
+def test_every_earlier_version_that_peers_recognize_has_a_row():
+    current, _, _ = VERSION.rpartition(".")
+    # The oldest entries stand for several versions, such as "0.2 or 0.3".
+    recognized = {version for name, _ in RELEASES for version in re.findall(r"[\d.]+", name)}
+    assert recognized - {current} <= set(COMMITS)
+
+
+@pytest.mark.parametrize("missing", ["commit", "git"])
+@pytest.mark.parametrize(("variable", "outcome"), [("CI", SKIPPED), (REQUIRE_VARIABLE, FAILED)])
+def test_only_our_own_variable_turns_the_skip_into_a_failure(
+    missing, variable, outcome, monkeypatch, tmp_path
+):
+    monkeypatch.delenv(REQUIRE_VARIABLE, raising=False)
+    monkeypatch.setenv(variable, "1")
+    if missing == "commit":
+        monkeypatch.setitem(COMMITS, "0.1", "f" * 40)
+    else:
+        monkeypatch.setenv("PATH", str(tmp_path))
+    # Both are caught, because a skip that escaped would only skip this test.
+    with pytest.raises((SKIPPED, FAILED), match="needs the git history") as raised:
+        unpack("0.1", tmp_path)
+    assert raised.type is outcome

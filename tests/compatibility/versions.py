@@ -1,0 +1,62 @@
+"""The table of released versions, and the extraction of their code from the git history."""
+
+import io
+import os
+import subprocess
+import zipfile
+
+import pytest
+
+from tests.project.files import ROOT
+
+COMMITS = {
+    "0.1": "c75463dda993329b81f20aec072c4f31e0a7202c",
+    "0.2": "ceea5154cf67fa995b8282b22f4394e1f8a8e635",
+    "0.3": "c5995c5a0c500608993c153951403a7821b97fb0",
+    "0.4": "b6d79b4678ff0d4b8df5e2787f40c5b22870657d",
+    "0.5": "7aa067c2e1bea701d9ee3361390321dd04d48799",
+    "0.6": "6fd2cc7309fab9b2a5d455e0a0bf7de038ccb567",
+    "0.7": "731bfc755a0d5fd660c86255f8ec6df14a78b648",
+    "0.8": "eeae6e232cb4c249fb03f41647693e3346d1e0e6",
+    "0.9": "fb36acd7bb5058a0b51980e01a693e6132a6a5d7",
+}
+"""The commit of each version, oldest first. A version gets its row when work on the next begins.
+
+Each is the hash of an ancestor of main, which every full clone has. A tag can be missing, or move.
+"""
+
+VERSIONS = tuple(COMMITS)
+
+REQUIRE_VARIABLE = "REQUIRE_OLD_VERSIONS"
+"""The environment variable that, unless it is empty, makes a missing commit a failure.
+
+``CI`` would not do, because hosted jobs also set it in shallow clones and source archives.
+"""
+
+
+def versions_since(first):
+    """Return the version ``first`` and all later ones."""
+    return VERSIONS[VERSIONS.index(first) :]
+
+
+def unpack(version, folder, paths=("trio_gossip", "transports")):
+    """Extract ``paths`` of a released version into ``folder``, and return the folder."""
+    zipped = read_history("archive", "--format=zip", COMMITS[version], *paths)
+    with zipfile.ZipFile(io.BytesIO(zipped)) as archive:
+        archive.extractall(folder)
+    return folder
+
+
+def read_history(*arguments):
+    """Return the output of a git command that needs old commits, or skip or fail the test."""
+    command = ["git", *arguments]
+    try:
+        return subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout
+    except FileNotFoundError:
+        cause = "git is not installed"
+    except subprocess.CalledProcessError as error:
+        cause = error.stderr.decode().strip()
+    reason = f"needs the git history, which a source archive or shallow clone lacks: {cause}"
+    if os.environ.get(REQUIRE_VARIABLE):
+        pytest.fail(f"{REQUIRE_VARIABLE} is set, and the test {reason}")
+    pytest.skip(reason)
