@@ -146,7 +146,7 @@ class Rejoin:
                 self.lost(seed)
             done(members, error)
 
-        return self._dial(seed, None, ended, joining=True)
+        return self._dial(seed, None, ended)
 
     def remember(self, seeds: Iterable[Address]) -> None:
         """Replace the remembered seeds, keeping at most the last ``SEEDS_MAX``."""
@@ -249,6 +249,7 @@ class Rejoin:
         # A ping needs a name, and carries the claim that the member must refute to return. Without
         # that claim, a stream is the only way, even above ``DIALS_MAX``. Streams to seeds are still
         # bounded, by ``SEEDS_MAX`` and because ``open`` keeps one for each address.
+        # Testing for None changes no result: the table would have no claim under that name either.
         held = None if name is None else self._claim_builder.claim_to_refute(name)
         may_dial = len(self._dialling) < DIALS_MAX
         # On protocols with a preflight, always prefer a stream: a peek does not disturb an
@@ -297,12 +298,7 @@ class Rejoin:
             context.timers.set(("rejoin", 0), max(at, context.now + SCAN_INTERVAL))
 
     def _dial(
-        self,
-        address: Address,
-        name: str | None,
-        done: SyncCallback | None = None,
-        *,
-        joining: bool = False,
+        self, address: Address, name: str | None, done: SyncCallback | None = None
     ) -> ExchangeId:
         def ended(members: int, error: Exception | None, peer: str | None) -> None:
             if self._dialling.get(address) == opened:
@@ -314,7 +310,7 @@ class Rejoin:
 
         # Only seeds, which a user supplied, may introduce unknown members. Otherwise two clusters
         # would merge when a member of one reuses the address of a failed member of the other.
-        joining = joining or address in self._seeds
+        joining = address in self._seeds
         opened = self._push_pull.open(address, name, joining=joining, done=ended)
         self._dialling[address] = opened
         return opened

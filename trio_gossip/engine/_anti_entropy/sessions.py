@@ -23,7 +23,7 @@ from trio_gossip.engine._streams.exchanges import Exchange, Session, describe
 from trio_gossip.engine.membership._records import STATE_BY_NUMBER
 
 if TYPE_CHECKING:
-    from trio_gossip.codec.messages import Frame
+    from trio_gossip.codec.messages import Frame, Record
     from trio_gossip.engine._anti_entropy.session_host import SessionHost
     from trio_gossip.engine._anti_entropy.tables import TableSender
     from trio_gossip.engine._context import Context
@@ -186,18 +186,22 @@ class PushPullInitiator(_PushPullSession):
             text = f"the name {local.name} is taken by the process at {held.address}"
             self._done(0, NameTakenError(f"{exchange.address}: {text}"), peer)
 
-        # A holder that has failed or left has given up the name, as before an ordinary restart.
-        is_active = held is not None and STATE_BY_NUMBER[held.state].is_active
-        # A preflight has checked the name already; see ``JoinPreflight.open``.
-        had_preflight = self._context.traits.looks_first
-        # Only a join can be failed with NameTakenError. Between members that have joined, a
-        # conflict is settled by the claims; see ``_claims/conflicts.py``.
-        must_check = self._joining and is_active and not had_preflight
-        # At an address that this process has or had, it would ack the probe itself.
-        if must_check and held is not None and not self._host.refutation.is_mine(held.address):
+        if held is not None and self._must_probe(held):
             self._host.name_check.ask(held, done)
         else:
             done(is_taken=False)
+
+    def _must_probe(self, held: Record) -> bool:
+        """Return whether to look for another process at the address listed for our name."""
+        # Only a join can be failed with NameTakenError. Between members that have joined, a
+        # conflict is settled by the claims; see ``_claims/conflicts.py``.
+        if not self._joining:
+            return False
+        # A holder that has failed or left has given up the name, as before an ordinary restart.
+        if not STATE_BY_NUMBER[held.state].is_active:
+            return False
+        # At an address that this process has or had, it would ack the probe itself.
+        return not self._host.refutation.is_mine(held.address)
 
     def _refuse(self, exchange: Exchange, reason: RefusalReason, text: str) -> None:
         super()._refuse(exchange, reason, text)
