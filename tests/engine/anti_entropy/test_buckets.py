@@ -206,6 +206,14 @@ def test_an_oversized_difference_falls_back_to_push_pull():
     assert isinstance(made.frames_sent(opened.exchange)[0], SyncOpen)
 
 
+def test_entries_of_all_buckets_that_fit_one_packet_need_no_stream():
+    made = settled("a")
+    sequence, _ = start_comparison(made)
+    made.receive("a", BucketRows(sequence, "a", ALL_BUCKETS, packed_entry("new", 1)))
+    assert not made.opened()
+    assert [request.wanted for request in made.messages(BucketWants)] == [ids("new")]
+
+
 def test_unsolicited_or_excess_entry_packets_are_rejected(monkeypatch):
     monkeypatch.setattr(buckets, "COMPARISONS_MAX", 1)
     made = settled("a", "b")

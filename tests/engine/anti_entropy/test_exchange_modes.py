@@ -259,6 +259,18 @@ def test_most_but_not_all_exchanges_are_skipped_while_digests_agree():
     assert bench.count("sync_skipped") - before == 2 * SKIPPED_MAX
 
 
+def test_exchanges_resume_when_acks_no_longer_carry_digests():
+    bench = bench_of("a")
+    for _ in range(AGREEMENTS):
+        probe(bench, EQUAL)
+    end = bench.now + 2 * bench.config.push_pull_interval
+    opened = 0
+    while bench.now < end:
+        opened += probe(bench, b"")
+    assert bench.count("sync_skipped") == 1
+    assert opened == 1
+
+
 @pytest.mark.long
 def test_an_idle_cluster_rarely_exchanges_tables():
     world = Simulation(1)

@@ -64,6 +64,15 @@ def test_a_lagging_process_postpones_the_comparison_while_its_table_grows():
     assert made.messages(BucketSums)
 
 
+def test_a_process_that_keeps_up_compares_while_its_table_grows():
+    made = settled("a")
+    learn(made, 40)
+    for number in range(10):
+        made.receive("a", alive(f"later{number}"))
+        made.wait(0.1)
+    assert made.messages(BucketSums)
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("loss", [0.0, 0.1])
 def test_a_simultaneous_start_converges_with_few_redundant_updates(loss):

@@ -7,8 +7,8 @@ import pytest
 from tests.engine.bench import NEVER, UNPROBED, Bench, address_of, alive
 from tests.engine.exchanging import join, record, table
 from tests.engine.reaping import ack, bench_with_reaped, pings_to
-from trio_gossip._model.failures import DialFailure
-from trio_gossip.codec.messages import Dead
+from trio_gossip._model.failures import DialFailure, RefusalReason
+from trio_gossip.codec.messages import Dead, Refusal
 from trio_gossip.engine._anti_entropy import rejoin
 from trio_gossip.engine.outputs import CloseExchange
 
@@ -36,6 +36,24 @@ def joining(*seeds):
 
 def refuse(bench, opened):
     bench.do("exchange_failed", opened.exchange, DialFailure.REFUSED)
+
+
+def refuse_join(bench, reason, token):
+    """Join through the seed "a", which refuses for ``reason``."""
+    bench.frames(join(bench, "a", token), Refusal(reason, "not now"))
+    bench.clear()
+
+
+def next_dial(bench):
+    """Wait for the next stream, open it, and return its exchange."""
+    bench.clear()
+    end = bench.now + 60.0
+    while not bench.opened():
+        assert bench.now < end, "no stream was opened"
+        bench.wait(0.05)
+    exchange = bench.opened()[-1].exchange
+    bench.do("exchange_opened", exchange)
+    return exchange
 
 
 def dials(bench, seconds):
@@ -159,6 +177,22 @@ def test_some_retries_use_a_stream_in_case_packets_are_blocked():
     assert packets / 14 < streams < packets / 4
 
 
+def test_retries_beyond_the_limit_of_streams_use_packets(monkeypatch):
+    monkeypatch.setattr(rejoin, "DIALS_MAX", 2)
+    monkeypatch.setattr(rejoin, "STREAM_EVERY", 1)
+    bench = lonely("c", "d", "e")
+    bench.wait(5.0)
+    assert len({each.address for each in bench.opened()}) == 2
+    assert all(pings_to(bench, name) for name in "cde")
+
+
+def test_a_stranger_at_the_address_of_a_lost_member_is_not_merged():
+    bench = lonely("c")
+    bench.frames(next_dial(bench), *table(record("stranger"), source="stranger"))
+    assert bench.engine.member("stranger") is None
+    assert bench.count("refused_cluster") == 1
+
+
 # -- seeds ------------------------------------------------------------------------------
 
 
@@ -178,6 +212,43 @@ def test_a_seed_is_retried_promptly_after_the_member_behind_it_leaves():
     bench.clear()
     assert sum(time > 540.0 for time in dials(bench, 600.0)) < 15
     bench.receive("a", Dead(1, "a", "a"))
+    assert len(dials(bench, 15.0)) >= 5
+
+
+def test_a_retried_seed_may_introduce_unknown_members():
+    bench = joining("a")
+    bench.frames(next_dial(bench), *table(record("a"), source="a"))
+    assert bench.member("a").is_active
+
+
+def test_a_seed_is_retried_without_the_name_of_its_failed_member():
+    """A successor with another name would not respond to that name."""
+    bench = lonely(others=["a"])
+    bench.do("remember_seeds", [address_of("a")])
+    bench.receive("b", Dead(1, "a", "b"))
+    bench.wait(5.0)
+    assert {each.peer_name for each in bench.opened()} == {None}
+    assert not pings_to(bench, "a")
+
+
+def test_a_joined_seed_is_not_retried_although_its_member_advertises_another_address():
+    bench = joining()
+    bench.frames(join(bench, "door"), *table(record("a"), source="a"))
+    assert not retries(bench, 15.0)
+
+
+def test_a_seed_that_is_busy_at_the_first_join_is_retried():
+    bench = joining()
+    refuse_join(bench, RefusalReason.BUSY, token=1)
+    assert dials(bench, 5.0)
+
+
+def test_a_failed_join_restarts_the_backoff_unless_the_seed_is_busy():
+    bench = joining("a")
+    bench.wait(1200.0)
+    refuse_join(bench, RefusalReason.BUSY, token=1)
+    assert len(dials(bench, 15.0)) < 5
+    refuse_join(bench, RefusalReason.LEAVING, token=2)
     assert len(dials(bench, 15.0)) >= 5
 
 

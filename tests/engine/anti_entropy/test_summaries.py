@@ -265,6 +265,24 @@ def test_an_equal_digest_resets_the_count_of_differences():
     assert made.messages(BucketSums)
 
 
+def test_a_difference_that_has_gone_since_the_ping_postpones_the_comparison():
+    made = settled("a")
+    probe(made, ODD, YOUNG)
+    probe(made, ODD, YOUNG)
+    probe(made, 0, summary=pack_sums(YOUNG, {0: digest(made)}))
+    probe(made, ODD, YOUNG)
+    assert not made.count("repair_started")
+
+
+def test_a_difference_that_a_peer_explains_does_not_postpone_the_comparison():
+    made = settled("a")
+    probe(made, ODD, YOUNG)
+    probe(made, ODD, YOUNG)
+    probe(made, 0, summary=EXPLAINED)
+    probe(made, ODD, YOUNG)
+    assert made.messages(BucketSums)
+
+
 def test_comparisons_begin_at_most_once_a_second():
     made = settled("a", scan_interval=0.3)
     began = []
