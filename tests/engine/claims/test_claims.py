@@ -435,3 +435,29 @@ def test_a_reaped_member_pinging_from_a_new_address_is_sent_its_dead_claim(left)
     bench.receive(elsewhere, Ping(2, "me", "a", None))
     assert not bench.messages(Dead)
     assert bench.messages(Ack, to=elsewhere)
+
+
+@pytest.mark.parametrize("detector", ["evidence", "memberlist"])
+def test_an_accusation_in_the_name_of_its_own_subject_is_ignored(detector):
+    bench = bench_with("a", "b", detector=detector)
+    bench.receive("b", Suspect(1, "a", "a"))
+    assert bench.state("a") is MemberState.ALIVE
+    assert bench.count("suspect_of_itself") == 1
+
+
+def test_learning_the_life_of_a_failed_member_does_not_postpone_its_reaping():
+    bench = bench_with("a", "b", reap_time=1.0, gossip_to_dead_time=0.1)
+    bench.receive("b", Dead(1, "a", "b"))
+    bench.wait(0.6)
+    bench.receive("b", alive("a", life=7))
+    assert bench.member("a").life == 7
+    bench.wait(0.6)
+    assert bench.engine.member("a") is None
+
+
+def test_a_member_that_has_refuted_a_suspicion_is_not_reaped():
+    bench = bench_with("a", "b", reap_time=1.0, gossip_to_dead_time=0.1)
+    bench.receive("b", Suspect(1, "a", "b"))
+    bench.receive("a", alive("a", 2))
+    bench.wait(1.1)
+    assert bench.state("a") is MemberState.ALIVE

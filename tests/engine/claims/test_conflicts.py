@@ -4,13 +4,14 @@ import pytest
 
 from tests.engine.bench import Bench, address_of, alive
 from tests.engine.clusters import STRANGER, cluster, forge
-from tests.engine.exchanging import record, table
+from tests.engine.exchanging import join, record, table
 from tests.engine.reaping import QUIET, accept_table
 from trio_gossip._model.addresses import Address
+from trio_gossip._model.errors import NameTakenError
 from trio_gossip._model.events import MemberJoined, MemberUpdated, NameConflict, Reason
 from trio_gossip._model.members import INCARNATION_JUMP_MAX, MemberState
 from trio_gossip.codec.messages import Ack, Alive, Conflict, Dead, Ping, StreamAck
-from trio_gossip.engine._claims.conflicts import PENDING_MAX
+from trio_gossip.engine._claims.conflicts import PENDING_MAX, VERDICT_QUIET
 from trio_gossip.engine._probe import QUESTIONS_MAX, RESERVED
 
 NEW = Address("h-new-place", 9)
@@ -420,3 +421,59 @@ def test_a_forged_claim_with_a_copied_life_does_not_move_the_member():
     bench.frames(opened.exchange, *table(record("a", 1, life=LIFE), source="a"))
     bench.wait(1.0)
     assert bench.member("a").address == address_of("a")
+
+
+def test_two_addresses_of_one_life_are_a_conflict_if_a_push_pull_did_not_settle_them():
+    bench = Bench(**QUIET)
+    moved_within_its_host(bench)
+    bench.answer("a")
+    bench.wait(VERDICT_QUIET + 0.1)
+    assert not bench.seen(NameConflict)
+    bench.receive(NEW, alive("a", 2, address=NEW, life=LIFE))
+    assert [event.other for event in bench.seen(NameConflict)] == [NEW]
+
+
+def test_a_second_process_on_the_same_host_cannot_take_the_name_of_a_live_member():
+    bench = Bench(**QUIET)
+    bench.receive("a", alive("a", life=LIFE))
+    bench.answer("a")
+    twin = Address(address_of("a").host, 9)
+    accept_table(bench, record("a", 2, address=twin, life=LIFE + 1), peer="a")
+    assert bench.member("a").address == address_of("a")
+    assert [event.other for event in bench.seen(NameConflict)] == [twin]
+
+
+def test_a_failed_member_cannot_vouch_for_a_move():
+    bench = Bench(**QUIET)
+    bench.know("a", "b", "c")
+    bench.receive("c", Dead(1, "b", "c"))
+    bench.receive("b", alive("a", 2, address=NEW, vouched_by="b"))
+    assert bench.member("a").address == address_of("a")
+
+
+def test_a_vouched_move_is_not_trusted_if_a_third_member_relays_it():
+    bench = Bench(**QUIET)
+    bench.know("a", "b", "c")
+    bench.receive("c", alive("a", 2, address=NEW, vouched_by="b"))
+    assert bench.member("a").address == address_of("a")
+
+
+def test_a_repeated_claim_does_not_postpone_the_takeover():
+    bench = claimed()
+    bench.wait(0.3)
+    bench.receive("b", alive("a", 5, address=NEW))
+    bench.wait(0.3)
+    assert bench.member("a").address == NEW
+
+
+def test_two_seeds_that_list_the_same_holder_of_our_name_cause_one_probe():
+    bench = Bench(**QUIET)
+    holder = record("me", address=NEW)
+    for token, seed in enumerate(("a", "b")):
+        exchange = join(bench, seed, token)
+        bench.frames_sent(exchange)
+        bench.frames(exchange, *table(record(seed), holder, source=seed))
+    bench.wait(0.01)
+    (ping,) = bench.messages(Ping, to=NEW)
+    bench.receive(NEW, Ack(ping.sequence))
+    assert isinstance(bench.results[0].error, NameTakenError)

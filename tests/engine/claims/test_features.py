@@ -82,3 +82,10 @@ def test_malformed_features_in_a_table_count_as_unknown(life, features, found):
     reader.add(SyncMembers([record_of(claimed_member(alive("b")))]))
     assert reader.is_complete(SyncEnd(1, life.to_bytes(8) + bytes(8) + features.ljust(8, b"\0")))
     assert reader.records[0].features == found
+
+
+def test_the_features_of_a_newer_claim_replace_the_known_ones():
+    bench = Bench()
+    bench.receive("b", alive("b", life=7, features=5))
+    bench.receive("b", alive("b", 2, life=7, features=6))
+    assert bench.member("b").features == 6

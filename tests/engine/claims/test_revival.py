@@ -232,3 +232,66 @@ def test_the_admission_hook_can_reject_a_revival_after_the_ack():
     ack(bench)
     assert bench.engine.member("a") is None
     assert bench.count("refused_by_hook") == 1
+
+
+@pytest.mark.parametrize("reap_time", [0.2, 100.0], ids=["reaped", "failed"])
+@pytest.mark.parametrize(
+    ("source", "life"), [("elsewhere", 8), ("a", 7)], ids=["other address", "short-lived process"]
+)
+def test_a_member_that_may_be_unreachable_returns_only_after_an_ack(reap_time, source, life):
+    """Otherwise it would join and fail again and again."""
+    bench = Bench(**(QUIET | UNSOUGHT | {"reap_time": reap_time}))
+    bench.know("b")
+    bench.receive("a", alive("a", life=7))
+    bench.receive("b", Dead(1, "a", "b"))
+    bench.wait(1.0)
+    bench.clear()
+    bench.receive(source, alive("a", 2, life=life))
+    bench.wait(0.01)
+    assert not bench.seen(MemberJoined)
+    ack(bench)
+    assert bench.state("a") is MemberState.ALIVE
+
+
+def test_gossip_from_a_peer_revives_a_reaped_member_without_an_ack():
+    bench = bench_with_reaped()
+    bench.receive("b", alive("a", 2))
+    assert bench.state("a") is MemberState.ALIVE
+
+
+def test_a_reaped_member_that_sends_its_own_table_returns_without_an_ack():
+    bench = bench_with_reaped()
+    accept_table(bench, record("a", 2), peer="a")
+    assert bench.state("a") is MemberState.ALIVE
+
+
+def test_a_new_member_at_the_address_of_a_just_revived_one_joins_without_an_ack():
+    bench = bench_with_reaped()
+    bench.receive("a", alive("a", 2))
+    bench.receive("a", alive("successor", address=address_of("a")))
+    assert bench.state("successor") is MemberState.ALIVE
+
+
+def test_an_ack_from_the_previous_address_does_not_revive_a_member_at_a_new_one():
+    bench = bench_with_reaped()
+    accept_table(bench, record("a", 5))
+    accept_table(bench, record("a", 6, address=Address("h-new", 9)))
+    assert pings_to(bench)[-1].address == address_of("a")
+    ack(bench)
+    assert bench.engine.member("a") is None
+
+
+def test_an_ack_still_counts_after_a_newer_claim_with_the_same_address():
+    bench = bench_with_reaped()
+    accept_table(bench, record("a", 5))
+    accept_table(bench, record("a", 6))
+    ack(bench)
+    assert bench.member("a").incarnation == 6
+
+
+def test_a_member_that_has_just_left_is_not_probed_because_of_an_outdated_table():
+    bench = Bench(**QUIET)
+    bench.know("a", "b")
+    bench.receive("a", Dead(1, "a", "a"))
+    accept_table(bench, record("a"))
+    assert not pings_to(bench)

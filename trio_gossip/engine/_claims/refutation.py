@@ -70,7 +70,7 @@ class Refutation:
         """
         context = self._context
         mine = context.me.member
-        if context.leaving or mine.state is MemberState.LEFT:
+        if context.leaving:
             return
         if incarnation < mine.incarnation:
             # The accusation is already refuted, but the sender has not received the refutation.
@@ -128,11 +128,7 @@ class Refutation:
         context = self._context
         mine = context.me.member
         # A refutation would undo our leave, and a lower incarnation loses to our claim anyway.
-        if (
-            context.leaving
-            or mine.state is MemberState.LEFT
-            or claim.incarnation < mine.incarnation
-        ):
+        if context.leaving or claim.incarnation < mine.incarnation:
             return
         if claim.incarnation == mine.incarnation and describes_same_process(claim, mine):
             return

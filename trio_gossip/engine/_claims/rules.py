@@ -220,6 +220,7 @@ class Claims:
         entry = self._context.table.get(claim.name)
         if (
             entry
+            # A fast path: without known features, the copy would equal the claim.
             and entry.member.features
             and not claim.features
             and claim.life == entry.member.life

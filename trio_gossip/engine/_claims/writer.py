@@ -160,7 +160,7 @@ class TableWriter:
         else:
             context.table.replace(entry, member, now=context.now)
         # A returning member still has the reap timer from when it failed or left.
-        if has_joined and entry is not None:
+        if has_joined:
             context.timers.cancel(("reap", name))
         elif has_ended:
             context.timers.set(("reap", name), context.now + context.config.reap_time)
