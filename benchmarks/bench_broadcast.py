@@ -24,15 +24,14 @@ from __future__ import annotations
 
 import argparse
 
-import broadcast_simulated
-import broadcast_sockets
-import harness
+from broadcast import simulated, sockets
+from common import harness
 
 PARTS = {
-    "sockets": broadcast_sockets.sockets,
-    "single": broadcast_simulated.single,
-    "storm": broadcast_simulated.storm,
-    "losses": broadcast_simulated.losses,
+    "sockets": sockets.sockets,
+    "single": simulated.single,
+    "storm": simulated.storm,
+    "losses": simulated.losses,
 }
 
 
@@ -51,7 +50,7 @@ def main() -> None:
     parser.add_argument("--storm", type=int, help="members in the storm (default 300)")
     parser.add_argument("--storm-seconds", type=float, default=90.0, help="storm timeout")
     parser.add_argument("--loss-runs", type=int, help="broadcasts with losses (default 500)")
-    modes = list(broadcast_simulated.LOSS_MODES)
+    modes = list(simulated.LOSS_MODES)
     parser.add_argument(
         "--loss-modes",
         nargs="+",

@@ -20,8 +20,8 @@ import argparse
 import time
 from typing import NamedTuple
 
-import harness
 import trio
+from common import harness
 
 from trio_gossip.testing import GossipNetwork
 

@@ -49,9 +49,9 @@ from contextlib import ExitStack
 from functools import partial
 from typing import NamedTuple
 
-import harness  # noqa: F401  # makes the project importable
 import pydantic
 import trio
+from common import harness  # noqa: F401  # makes the project importable
 
 from trio_gossip import Call, SharedValue
 from trio_gossip_transports import Keyring, open_member, start_member

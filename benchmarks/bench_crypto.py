@@ -38,10 +38,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 import attrs
-import harness
-from crypto_network import idle, send, streams
+from common import harness
+from common.harness import Measure, cpu_microseconds, print_measures
+from crypto.network import idle, send, streams
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-from harness import Measure, cpu_microseconds, print_measures
 
 from trio_gossip import Address
 from trio_gossip_transports import Key, Keyring

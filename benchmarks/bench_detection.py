@@ -101,7 +101,7 @@ from pathlib import Path
 from typing import Any
 
 import attrs
-import harness
+from common import harness
 from detection import cuts, idle, kills, returns, starving, stops
 from detection.arena import Arena, Host
 from detection.namespaces import Network, NoNamespacesError, check_namespaces

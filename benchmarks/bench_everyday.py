@@ -55,10 +55,10 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
-import harness
 from bench_calls import spread
 from bench_topics import find_missing, start_broker
-from processes import Children
+from common import harness
+from common.processes import Children, module_command
 
 SIZES = {
     "100 B": (100, 100),
@@ -96,7 +96,7 @@ class Contender:
         lost: Number of deliveries that were due and did not happen.
     """
 
-    SCRIPT = "everyday_process.py"
+    MODULE = "everyday.process"
 
     def __init__(self, stack, kind, checkout, topics):
         """Start a worker for each list of ``topics``, subscribed to those."""
@@ -106,8 +106,7 @@ class Contender:
             server, address = start_broker(kind, stack)
             self._pids.append(server.pid)
         self._children = stack.enter_context(Children())
-        script = Path(__file__).with_name(self.SCRIPT)
-        command = [sys.executable, str(script), kind, str(checkout)]
+        command = module_command(self.MODULE, kind, str(checkout))
         names, self._workers = [f"worker-{at}" for at in range(len(topics))], []
         for name in names:
             self._workers.append(worker := self._children.start(name, command))

@@ -29,9 +29,9 @@ import statistics
 from pathlib import Path
 
 import attrs
-import harness
-from exchange_plot import Curve, draw
-from harness import Measure, print_measures, print_note
+from common import harness
+from common.harness import Measure, print_measures, print_note
+from exchange.plot import Curve, draw
 
 from tests.by_reference import ByReferenceCodec
 from trio_gossip.codec import NativeCodec

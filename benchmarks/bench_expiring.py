@@ -36,8 +36,8 @@ from collections import defaultdict
 from functools import partial
 from pathlib import Path
 
-import harness
 from bench_everyday import Contender, compare, open_contenders
+from common import harness
 
 from trio_gossip import Config
 
@@ -52,7 +52,7 @@ DROP = """table inet loss {
 class Workers(Contender):
     """The workers of one library, with commands for keys."""
 
-    SCRIPT = "expiring_process.py"
+    MODULE = "expiring.process"
 
     def request_all(self, do):
         return self._request_each(do, [{}] * len(self._workers))

@@ -42,17 +42,16 @@ import argparse
 import json
 import os
 import secrets
-import sys
 import tempfile
 import time
 from collections import Counter
 from pathlib import Path
 from typing import Any
 
-import harness
-from flood_report import Result, report
-from harness import percentile, print_note
-from processes import Child, Children
+from common import harness
+from common.harness import percentile, print_note
+from common.processes import Child, Children, module_command
+from floods.report import Result, report
 
 KINDS = {
     "random": "random bytes",
@@ -69,15 +68,14 @@ KINDS = {
 }
 VICTIM = "victim"
 OTHERS = ("one", "two", "three")
-FOLDER = Path(__file__).resolve().parent
 
 
 class FloodChildren(Children):
-    """Child processes that run this benchmark's own scripts."""
+    """Child processes that run this benchmark's own modules."""
 
-    def program(self, script: str, name: str, *arguments: str) -> Child:
-        """Start a script from this directory."""
-        return self.start(name, [sys.executable, str(FOLDER / script), *arguments])
+    def program(self, module: str, name: str, *arguments: str) -> Child:
+        """Start a module as a program."""
+        return self.start(name, module_command(module, *arguments))
 
 
 def main() -> None:
@@ -130,8 +128,8 @@ def flood(kind: str, is_sealed: bool, cores: list[int], options: argparse.Namesp
     """Start a cluster, record its traffic, flood one member, and compare before and after."""
     names = [VICTIM, *OTHERS]
     with FloodChildren() as children, tempfile.TemporaryDirectory() as folder:
-        victim = children.program("flood_member.py", VICTIM)
-        others = children.program("flood_member.py", "others")
+        victim = children.program("floods.member", VICTIM)
+        others = children.program("floods.member", "others")
         os.sched_setaffinity(victim.process.pid, cores[:1])
         hosts = {name: f"127.0.0.{number + 2}" for number, name in enumerate(OTHERS)}
         key = secrets.token_hex(32) if is_sealed else ""
@@ -149,7 +147,7 @@ def flood(kind: str, is_sealed: bool, cores: list[int], options: argparse.Namesp
         plan = {"kind": kind, "to": target, "seconds": options.seconds, "recorded": recorded}
         plan |= {"held": options.held, "hosts": 4 if kind == "mix" else 1}
         plan |= {"sealed": is_sealed, "seed": 1}
-        flooder = children.program("flooder.py", "flooder", json.dumps(plan))
+        flooder = children.program("floods.flooder", "flooder", json.dumps(plan))
         os.sched_setaffinity(flooder.process.pid, cores[-1:])
         children.collect(lambda who, line: who is flooder and line["done"] == "ready", 1)
         before = _snapshot(children, victim, others, target)

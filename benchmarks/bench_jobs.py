@@ -23,8 +23,8 @@ from collections.abc import Generator
 from contextlib import contextmanager
 from functools import partial
 
-import harness
 import trio
+from common import harness
 
 from trio_gossip import Cluster
 from trio_gossip.testing import GossipNetwork

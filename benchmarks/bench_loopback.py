@@ -12,9 +12,9 @@ from __future__ import annotations
 import argparse
 import time
 
-import harness
-from harness import Measure, print_measures, print_note
-from processes import ENDED, Child, Children
+from common import harness
+from common.harness import Measure, print_measures, print_note
+from common.processes import ENDED, Child, Children
 
 SETTLE_SECONDS = 6.0
 """Seconds to wait after a join, until gossip has ended and its memory is being reused."""

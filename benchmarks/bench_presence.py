@@ -20,8 +20,8 @@ import time
 from collections import defaultdict
 from contextlib import ExitStack
 
-import harness
-from processes import Child, Children, Line
+from common import harness
+from common.processes import Child, Children, Line
 
 from trio_gossip import Cluster, open_member
 

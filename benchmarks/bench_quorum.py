@@ -20,8 +20,8 @@ import time
 from contextlib import suppress
 from typing import Any
 
-import harness
-from harness import Measure, print_measures
+from common import harness
+from common.harness import Measure, print_measures
 
 from trio_gossip import PeerUnreachableError
 from trio_gossip.testing import GossipNetwork

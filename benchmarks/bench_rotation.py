@@ -14,8 +14,8 @@ import logging
 import random
 from collections import defaultdict
 
-import harness
 import trio
+from common import harness
 
 from trio_gossip import Cluster
 from trio_gossip.testing import GossipNetwork

@@ -34,8 +34,8 @@ import argparse
 import multiprocessing
 import sys
 
-from scale_report import report
-from scale_run import work
+from scale.report import report
+from scale.run import work
 
 WORKLOADS = "none", "chat", "cache", "fanout", "presence", "jobs", "leases", "calls"
 

@@ -26,8 +26,8 @@ import subprocess
 import sys
 import time
 
-import harness
-from harness import Measure, print_measures
+from common import harness
+from common.harness import Measure, print_measures
 
 from tests.by_reference import ByReferenceCodec
 from trio_gossip.testing import Simulation

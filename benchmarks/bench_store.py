@@ -22,8 +22,8 @@ import tempfile
 import time
 from pathlib import Path
 
-import harness
 import trio
+from common import harness
 
 from trio_gossip import Cluster, open_member
 

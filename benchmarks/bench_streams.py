@@ -25,8 +25,8 @@ import time
 from collections import defaultdict
 from contextlib import AsyncExitStack, asynccontextmanager
 
-from harness import Measure, describe_run, finish, print_measures
-from processes import Children
+from common.harness import Measure, describe_run, finish, print_measures
+from common.processes import Children
 
 from trio_gossip import StreamCall, open_member
 

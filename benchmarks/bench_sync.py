@@ -23,8 +23,8 @@ import argparse
 import random
 
 import attrs
-import harness
-from harness import Measure, percentile, print_measures
+from common import harness
+from common.harness import Measure, percentile, print_measures
 
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.config.settings import Config

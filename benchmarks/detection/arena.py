@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 
 import attrs
-from processes import ENDED, Child, Children, Line
+from common.processes import ENDED, Child, Children, Line
 
 from detection.sides import Side
 

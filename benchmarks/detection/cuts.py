@@ -9,7 +9,7 @@ import math
 import time
 from collections.abc import Sequence
 
-from harness import percentile, print_note
+from common.harness import percentile, print_note
 
 from detection.arena import FAILED, SUSPECTED, Arena, pump_all, wait_all
 from detection.idle import SETTLE_SECONDS

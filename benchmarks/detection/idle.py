@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from harness import Measure, print_measures, print_note
+from common.harness import Measure, print_measures, print_note
 
 from detection.arena import Arena, pump_all
 

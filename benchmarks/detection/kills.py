@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 import attrs
-from harness import Measure, print_measures, print_note
+from common.harness import Measure, print_measures, print_note
 
 from detection.arena import FAILED, SUSPECTED, Arena, pump_all, wait_all
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import signal
 from collections.abc import Sequence
 
-from harness import print_note
+from common.harness import print_note
 
 from detection.arena import FAILED, SUSPECTED, Arena, pump_all
 from detection.tables import print_table

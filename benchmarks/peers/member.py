@@ -21,8 +21,8 @@ from typing import Any
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-import harness  # noqa: F401  # makes the project importable
 import trio
+from common import harness  # noqa: F401  # makes the project importable
 from detection.profiles import config_of
 
 from trio_gossip import Cluster, JoinError, serve_cluster

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-import harness
+from common import harness
 
 from detection.simulated.catalogue import CASES, Case
 from detection.simulated.tally import Tally

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import attrs
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 
 # Make the checkout importable, so that only the dependencies need to be installed.
 for folder in (ROOT / "transports", ROOT):

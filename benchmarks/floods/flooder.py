@@ -16,8 +16,7 @@ import sys
 import time
 from collections.abc import Callable
 
-from flood_datagrams import PACKETS, Plan, codec
-
+from floods.datagrams import PACKETS, Plan, codec
 from trio_gossip import Address
 from trio_gossip._model.members import VERSIONS_DEFAULT
 from trio_gossip.codec.messages import Record, SyncEnd, SyncMembers, SyncOpen

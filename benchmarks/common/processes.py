@@ -19,7 +19,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self, TypeAlias
 
-import harness
+from common import harness
 
 Line: TypeAlias = dict[str, Any]
 
@@ -29,7 +29,18 @@ ENDED = "ended"
 TIMEOUT_SECONDS = 60.0
 """Seconds to wait for a child's output before the benchmark fails."""
 
-_PATH = os.pathsep.join([str(harness.ROOT), str(harness.ROOT / "transports")])
+_IMPORT_PATH = (harness.ROOT / "benchmarks", harness.ROOT, harness.ROOT / "transports")
+
+
+def child_environment() -> dict[str, str]:
+    """Return the environment in which a child can import the benchmarks and this checkout."""
+    return os.environ | {"PYTHONPATH": os.pathsep.join(map(str, _IMPORT_PATH))}
+
+
+def module_command(module: str, *arguments: str) -> list[str]:
+    """Return the command that runs a module of the benchmarks in :func:`child_environment`."""
+    # Without -P, a file in the current directory could hide the module or the checkout.
+    return [sys.executable, "-P", "-m", module, *arguments]
 
 
 class Child:
@@ -45,7 +56,7 @@ class Child:
             command,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
-            env=os.environ | {"PYTHONPATH": _PATH},
+            env=child_environment(),
             text=True,
         )
         threading.Thread(target=self._read, daemon=True).start()
@@ -112,8 +123,7 @@ class Children:
 
         The worker exits when its standard input closes, so it ends even if this process is killed.
         """
-        path = Path(__file__).resolve().parent / "worker.py"
-        return self.start(name, [sys.executable, str(path), sealing])
+        return self.start(name, module_command("common.worker", sealing))
 
     def agent(self, name: str, *options: str) -> Child:
         """Start ``trio-gossip agent``, which leaves the cluster when this process exits."""

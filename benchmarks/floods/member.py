@@ -1,8 +1,8 @@
 """Process that hosts the members of a flooded cluster and reports their statistics.
 
-``bench_floods.py`` starts it. Like ``worker.py``, it reads commands and writes responses as JSON
-lines. The members keep sending each other numbered messages, so that there is traffic to record.
-One member may also ping the flooded member, as an application would.
+``bench_floods.py`` starts it. Like ``common/worker.py``, it reads commands and writes responses as
+JSON lines. The members keep sending each other numbered messages, so that there is traffic to
+record. One member may also ping the flooded member, as an application would.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-import harness  # noqa: F401  # makes the project importable
 import trio
-from worker import serve
+from common import harness  # noqa: F401  # makes the project importable
+from common.worker import serve
 
 from trio_gossip import (
     Address,

@@ -8,8 +8,8 @@ from __future__ import annotations
 import argparse
 import time
 
-from harness import Measure, percentile, print_measures, print_note
-from processes import Child, Children
+from common.harness import Measure, percentile, print_measures, print_note
+from common.processes import Child, Children
 
 MODES = {"eager": {}, "rounds": {"eager_copies": 0}}
 """Config overrides for each mode. ``rounds`` gossips like memberlist."""

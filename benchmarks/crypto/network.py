@@ -11,8 +11,8 @@ import statistics
 import time
 
 import trio
-from harness import Measure, print_note
-from processes import Child, Children
+from common.harness import Measure, print_note
+from common.processes import Child, Children
 
 from trio_gossip.transport import Transport
 from trio_gossip_transports import EncryptedTransport, Keyring, open_socket_transport

@@ -8,7 +8,7 @@ import os
 import sys
 import time
 
-import everyday_process
+from everyday import process as everyday_process
 
 TTL = 3600
 VALUE = bytes(100)

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
-from harness import Measure, percentile, print_measures, print_note
+from common.harness import Measure, percentile, print_measures, print_note
 
 from tests.by_reference import ByReferenceCodec
 from trio_gossip._model.addresses import Address

@@ -12,7 +12,7 @@ import sys
 import time
 from contextlib import AsyncExitStack
 
-import harness  # noqa: F401  # makes the project importable
+from common import harness  # noqa: F401  # makes the project importable
 
 from trio_gossip import Gap
 from trio_gossip_transports import Keyring, open_member

@@ -8,7 +8,7 @@ from bisect import bisect_left
 from collections import Counter, defaultdict
 from itertools import pairwise
 
-from scale_script import SECONDS, Script
+from scale.script import SECONDS, Script
 
 
 def check_topics(by_kind, delays, faults):

@@ -8,9 +8,9 @@ from collections import Counter
 from itertools import count
 
 import trio
-from scale_transport import CountedTransport
 
 import trio_gossip
+from scale.transport import CountedTransport
 from trio_gossip import Config, Gap, GossipError, serve_cluster
 from trio_gossip_transports import EncryptedTransport, Keyring, open_socket_transport
 

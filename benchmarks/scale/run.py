@@ -12,9 +12,9 @@ import traceback
 from collections import Counter
 
 import trio
-from scale_member import Worker
-from scale_script import PER_HOST, SECONDS, WAVE_SECONDS, WAVES, Script
 
+from scale.member import Worker
+from scale.script import PER_HOST, SECONDS, WAVE_SECONDS, WAVES, Script
 from trio_gossip import Address
 from trio_gossip.testing import GossipNetwork
 

@@ -17,9 +17,9 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-import harness  # noqa: F401  # makes the project importable
 import trio
 
+from common import harness  # noqa: F401  # makes the project importable
 from trio_gossip import Cluster, Config, JoinError, MessageReceived, serve_cluster
 from trio_gossip.transport import Transport
 from trio_gossip_transports import EncryptedTransport, Keyring, open_socket_transport

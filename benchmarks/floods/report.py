@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 
 import attrs
-from harness import Measure, percentile, print_measures
+from common.harness import Measure, percentile, print_measures
 
 REPLAYS = ("replayed", "shuffled", "to-others")
 """Kinds of flood that send recorded datagrams unchanged."""

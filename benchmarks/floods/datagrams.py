@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, TypeAlias
 
-import harness  # noqa: F401  # makes the project importable
+from common import harness  # noqa: F401  # makes the project importable
 
 from trio_gossip import Address
 from trio_gossip._model.members import VERSIONS_DEFAULT

@@ -1,0 +1,1 @@
+"""The parts that the scripts share: statistics, tables and child processes."""

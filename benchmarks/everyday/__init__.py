@@ -1,0 +1,1 @@
+"""The parts of ``bench_everyday.py``: the worker process of each contender."""

@@ -1,0 +1,1 @@
+"""The parts of ``bench_expiring.py``: the worker process of each contender."""

@@ -1,0 +1,1 @@
+"""The parts of ``bench_topics.py``: the publisher and subscriber processes."""
