@@ -1,9 +1,12 @@
 """All that reaches into the process which hosts a member.
 
 Code belongs here if it handles signals, exits or forks, changes the interpreter's settings, reads
-frames, or uses a private name of Python or of another library. Add such a use only to keep a
-promise of the manual, and make sure that the member still runs if the private name disappears. The
-promises are in ``docs/shutdown_rules.rst``, unless another page is named.
+frames, or uses a private name of Python or of another library. The package takes no new workaround,
+though the existing ones may be corrected. Each module's docstring names the public way that fails,
+and what would let us delete the module.
+
+Each use keeps a promise of the manual, and the member must still run if a private name disappears.
+The promises are in ``docs/shutdown_rules.rst``, unless another page is named.
 
 ``signals``
     * A SIGTERM handler, and the module of the SIGINT handler: SIGTERM drains, then acts as Ctrl-C.

@@ -2,6 +2,14 @@
 
 Such a handler may go on to end the program, with an exit code of its choice, or it may leave the
 end to the member. The member cannot ask which, so it watches what the program does.
+
+Python's only way to chain handlers is to call the one that ``signal.signal`` has returned. That
+call carries the signal and a frame, but not what the caller will do next. Always interrupting the
+program would cut its cleanup short and replace its exit code. Never doing so would leave a program
+running whose handler only logs the signal.
+
+This module can go together with ``signals``, or if a handler that calls the member's may no longer
+choose the exit code.
 """
 
 from __future__ import annotations

@@ -6,6 +6,13 @@ SIGINT handler lifts the protection of such code for a repeated Ctrl-C.
 
 An interrupt that the member receives from the program's code is *shared*: the main task gets one
 too. The member therefore only ends that call or run, and then drains and leaves as at any Ctrl-C.
+
+The public way is to mark the calling functions with ``trio.lowlevel.disable_ki_protection`` for
+good. But then the first Ctrl-C would already be raised at any line of a handler or a job, also of
+one that was about to reach a checkpoint. Trio's handler treats a repeated signal like the first.
+
+This module can go when trio can defer a first Ctrl-C but raise a second in the same code, and tells
+the main task of each Ctrl-C that it raises elsewhere.
 """
 
 from __future__ import annotations

@@ -7,6 +7,13 @@ clients of its own and drop them, or, with an older asgiref, share those of the 
 Here each worker thread keeps its own value of that variable from call to call. The value is never
 looked into, because its type differs between versions of asgiref. Nor is the caller's value ever
 changed: asgiref 3.8 would change it in place, for every context that shares it.
+
+The public way is ``caches.close_all()`` after each call, as after a request. But each call would
+still create its clients, and so connect again. Django has no setting that ties them to a thread, so
+this module reads the private ``caches._connections``.
+
+This module can go when every supported Django keeps its cache clients per thread or per process, or
+has a setting for that.
 """
 
 from __future__ import annotations

@@ -4,6 +4,14 @@ A connection belongs to a thread, and Django looks after it only before and afte
 run or a handler's call is treated as a request here, so ``CONN_MAX_AGE``, health checks and pools
 apply to it. Unlike a request, a job may run in its caller's thread, in the middle of other work.
 So only the connections that jobs and handlers have opened are ever closed.
+
+The public way is ``django.db.close_old_connections()``, which the request signals call too. But it
+acts on all connections of the thread, and closes one that is inside ``atomic()``, so the caller
+would lose its transaction. Nor does anything in it close a persistent connection when its thread
+ends.
+
+This module can go when Django offers a block for work outside of requests, which spares the
+connections that were open before it, and closes a thread's connections at the thread's end.
 """
 
 from __future__ import annotations

@@ -1,11 +1,25 @@
 """The search for calls of ``asyncio.to_thread`` whose tasks have stopped waiting for them.
 
+A job that has timed out waits for these calls, so that its member does not run it again beside
+them. The public ways fail:
+
+* Awaiting the task: it ends once it is cancelled, although the call goes on. ``to_thread`` does not
+  expose the executor's future.
+* ``asyncio.shield``: only the job's own code could put it around the call.
+* ``loop.shutdown_default_executor``: it waits for the calls of the whole program, and makes each
+  later ``to_thread`` fail.
+* ``loop.set_default_executor``, with an executor that records its calls: it would replace the
+  program's own, which no public name returns.
+
 A cancelled task abandons its thread, and then only that thread refers to the call. So the call is
 looked for in the stacks of all threads. An executor's thread holds it in the frame of
 ``_WorkItem.run``, as ``partial(context.run, function)``, and the context tells who has made it.
 
 Without a GIL, reading the callers or the variables of a running frame can crash the interpreter.
 There the garbage collector lists the work items instead, which pauses all threads for a moment.
+
+This module can go when asyncio can make a cancelled ``to_thread`` wait for its thread, as trio
+does, or can list the calls that a task has left running.
 """
 
 from __future__ import annotations

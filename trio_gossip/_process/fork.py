@@ -6,6 +6,13 @@ while another thread imports a module could never import that module.
 
 Servers written in C, such as uWSGI, fork without running Python's hooks. There the cleanup happens
 at the child's first use of a member, when :func:`notice_fork` sees a new process id.
+
+The public ways do not suffice: ``os.set_inheritable`` takes effect only at ``exec``, and such a
+server skips the hooks of ``os.register_at_fork``, including the one that clears trio's thread
+cache.
+
+:func:`notice_fork` and its marker can go when all supported servers run those hooks. The rest uses
+public names, and is needed as long as a program may fork after it has imported this library.
 """
 
 from __future__ import annotations

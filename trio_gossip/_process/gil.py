@@ -7,6 +7,13 @@ until peers declare the member failed. A shorter interval costs the other thread
 The watch has a thread of its own, which is much cheaper to wake than trio's loop. So that thread
 makes the checks that are due every second, and wakes the member only if one finds something.
 Without a GIL it still does that, and still warns of a late member, but leaves the interval alone.
+
+Python has no way to give one thread priority for the GIL. It has only ``sys.setswitchinterval``,
+which applies to all threads. Calling that once at the start would also change the programs that
+never starve their member.
+
+The change of the interval can go when every supported Python either has no GIL, or hands it first
+to a thread that returns from I/O. The checks and the warning would then move out of this package.
 """
 
 from __future__ import annotations

@@ -1,4 +1,22 @@
-"""What the traceback of a job's function says about why it has ended."""
+"""What the traceback of a job's function says about why it has ended.
+
+**Does the function need the event loop?** A plain function runs in a thread, where
+``lambda: asyncio.gather(...)`` fails. The public ways do not recognise such a function:
+
+* ``inspect.iscoroutinefunction`` is false for a lambda, and for a decorator's plain wrapper.
+* ``inspect.isawaitable`` needs the result, which the function has failed to make.
+* The error is a bare ``RuntimeError``, in asyncio and in trio. Calling the function again in the
+  loop after each of those would repeat the work that it has done.
+
+So the error's text tells whether the loop was missing, and the bytecode what a second call would
+repeat. This half can go if a job that needs the loop has to be an ``async def``, which would break
+programs that work today.
+
+**Who has called** ``sys.exit``? A job's own exit ends only its run, but a signal handler's must end
+the program. Python raises the handler's exception in whatever code the main thread is running, so
+``except SystemExit`` sees no difference. ``signal.getsignal`` is no sure guide, since the handler
+may have replaced itself. This half can go when Python marks the exceptions of signal handlers.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,20 @@
-"""Cooperation with libraries that the program may use. Importing this module loads none of them."""
+"""Cooperation with libraries that the program may use. Importing this module loads none of them.
+
+Each workaround can go by itself, and the module with the last:
+
+* Exit: ``sys.is_finalizing()`` is still false while Python waits for threads and runs exit
+  handlers. The private flag can go when a public one covers that time, also in a child of
+  multiprocessing.
+* gevent and eventlet: after their patches ``threading.Thread`` starts no real thread. The check can
+  go when a member can run in a patched program.
+* anyio: its scopes cancel a task again at each ``await``, also at one of ``asyncio.shield``. The
+  backend's private name can go when anyio can tell whether it is in use without loading that
+  backend.
+* Celery: a worker process ends with ``os._exit``, which skips ``atexit``. The signal can go when
+  workers run their exit handlers.
+* OpenTelemetry: ``is_instrumentation_enabled`` is in the package for instrumentations, which a
+  program need not have. The private key can go when the API package has such a function.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,16 @@
 A loop that never sleeps wakes a waiting thread at each poll, which restarts the thread's switch
 interval, and takes the GIL back first. The thread may not run even once, so it cannot ask for a
 pause. Instead the kernel tells the loop when it has computed, which costs an idle loop nothing.
+
+The public ways fail:
+
+* ``sys.setswitchinterval``: a shorter interval is restarted just the same.
+* A periodic ``loop.call_later``: it would wake an idle loop hundreds of times a second.
+* ``signal.setitimer``: its CPU timers count all threads, and a process has only one of each kind,
+  which a profiler may need. Python has neither ``timer_create`` nor ``signalfd``, hence ctypes.
+
+This module can go when every supported Python either has no GIL, or hands a released GIL to the
+thread that has been waiting for it.
 """
 
 from __future__ import annotations

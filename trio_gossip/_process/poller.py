@@ -8,6 +8,14 @@ This is only an optimisation. A trio task also waits for each registered descrip
 whenever the callback declines. Trio has no public hook for this, so the poller reads three private
 attributes of the run loop. Where they are missing, as on systems without epoll, the poller does
 nothing.
+
+The public way, ``trio.lowlevel.wait_readable``, costs that pass for each frame.
+``trio.lowlevel.current_statistics`` reports the runnable tasks and the next deadline, but not the
+epoll descriptor.
+
+This module can go when trio can call a function for a readable descriptor, as asyncio's
+``add_reader`` does, or when ``bench_calls.py`` shows no gain from it. The member's thread would
+still need a clock that freezegun leaves alone.
 """
 
 from __future__ import annotations

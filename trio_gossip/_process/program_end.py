@@ -8,6 +8,15 @@ in an exit handler, so that the program's threads and exit handlers can still us
 A program has ended when its main thread has, and each of its other threads *follows* a member: for
 a second or longer it has waited for that member, looped over its events or messages, or offered a
 job. Such a thread would keep the process alive for ever, so it gets :exc:`SystemExit`.
+
+The public way is ``atexit.register``. But its handlers run when the pools already refuse work,
+never while a thread follows a member, and on Python 3.11 not at all in a forked child of
+multiprocessing. Joining the main thread from another thread also returns only after the pools have
+shut down.
+
+The private names can go when Python has a public hook that runs before that shutdown, also in those
+children, and a pool can tell whether it is idle. The whole module can go only if programs have to
+close their members.
 """
 
 from __future__ import annotations

@@ -1,4 +1,14 @@
-"""The end of a job's offer because its member has stopped, which nobody should report."""
+"""The end of a job's offer because its member has stopped, which nobody should report.
+
+The offer has to raise, so that its caller does not carry on as if the job were done. The public
+ways to hide that error belong to the program: ``threading.excepthook`` is shared by all threads,
+and may be replaced at any time, and Sentry's ``ignore_errors`` is an argument of
+``sentry_sdk.init``.
+
+This module can go when an :exc:`Exception` can mark itself as a normal end, which threads, asyncio
+and Sentry do not report. A public exception hook for one thread would replace the only private
+name.
+"""
 
 from __future__ import annotations
 

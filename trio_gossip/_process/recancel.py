@@ -1,8 +1,20 @@
 """Repeated cancellation of a job's function on asyncio, where one cancellation can get lost.
 
+The public ways fail:
+
+* One ``Task.cancel()`` raises once. The function may catch that, and ``asyncio.wait_for`` of Python
+  3.11 drops it if the result is ready too. The function would then run on, and keep the job.
+* ``Task.cancel()`` at intervals also interrupts a ``finally`` block that awaits something.
+* ``Task.cancelling()`` counts requests, so it is the same during cleanup as after a swallowed
+  cancellation.
+
 A function that is cleaning up must not be interrupted, and one that has swallowed the cancellation
 must be. The exception tells them apart: it exists while a ``finally`` or ``except`` block handles
 it, and is freed once it has been swallowed.
+
+The immediate repeat, with ``_asyncio_future_blocking``, is there for Python 3.11's ``wait_for``.
+The whole module can go when asyncio tells whether a task is still handling its cancellation, or
+keeps a task cancelled outside of shielded cleanup, as trio does.
 """
 
 # pyright: reportPrivateUsage=false

@@ -14,6 +14,19 @@ is interrupted, which ends their blocks, and the signal terminates the process a
 has left. If the program has its own SIGINT handler, that handler is tried first, but it cannot make
 the process ignore SIGTERM. If the program's own SIGTERM handler has passed the signal on, the
 interrupt is held back while the program is ending by itself, so that it chooses its exit code.
+
+The public ways fail:
+
+* ``atexit`` and ``finally``: SIGTERM's default action runs neither.
+* ``trio.open_signal_receiver`` and ``loop.add_signal_handler``: they replace the program's handler,
+  and need a loop in the main thread.
+* ``signal.getsignal``: it misses a handler that C code has installed after Python's start.
+* A handler that calls ``sys.exit``: it unwinds the program before the calls have finished, and the
+  supervisor sees an exit code instead of the signal. Raising the signal again skips the exit
+  handlers, which no public function runs.
+
+This module can go when Python unwinds a program at SIGTERM as it does at Ctrl-C, and lets a library
+finish its work first; or if programs have to handle SIGTERM themselves.
 """
 
 from __future__ import annotations

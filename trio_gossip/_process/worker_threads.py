@@ -3,6 +3,12 @@
 That function needs a task for each call, which would slow plain handlers down. It tells its thread
 about the run through a private thread-local object, so this module fills in the same object. If a
 version of trio lacks it, ``trio.from_thread`` raises its usual error about a foreign thread.
+
+The public way for such a thread is the argument ``trio_token``. But each handler would have to pass
+it, and ``trio.from_thread.check_cancelled`` does not take it.
+
+This module can go when trio can link a thread of ``trio.lowlevel.start_thread_soon`` to a run and
+cancel its work, or when a task for each call no longer slows plain handlers down.
 """
 
 from __future__ import annotations
