@@ -326,3 +326,55 @@ def test_a_crash_is_gossiped_eagerly_only_if_its_reporter_cannot_notify_everyone
     bench.receive("n0", Suspect(1, "x", "n0"), Dead(1, "x", "n0"))
     bench.wait(2 * bench.config.eager_coalesce)
     assert bool(bench.messages(Dead)) == is_eager
+
+
+# -- the recipients of a broadcast's copies --------------------------------------------------------
+
+
+def recipients_of_broadcasts(bench):
+    return [sent.address for sent in bench.sent if Broadcast in map(type, sent.messages)]
+
+
+def test_the_first_copy_of_each_isolated_broadcast_goes_to_the_nearest_successor():
+    bench = quiet(*MEMBERS, **UNPROBED)
+    nearest = ring_order(bench, *MEMBERS)[0]
+    for _ in range(3):
+        bench.clear()
+        bench.do("broadcast", b"x")
+        bench.wait(3.0)
+        assert recipients_of_broadcasts(bench)[0] == address_of(nearest)
+
+
+def test_eager_copies_over_the_rate_limit_go_to_the_next_successors_in_a_round():
+    bench = quiet(*MEMBERS, **UNPROBED, eager_burst=1, eager_rate=1.0)
+    bench.do("broadcast", b"x")
+    bench.wait(1.5 * bench.config.cold_interval)
+    successors = ring_order(bench, *MEMBERS)[:4]
+    assert recipients_of_broadcasts(bench) == [address_of(name) for name in successors]
+
+
+def test_a_round_sends_each_member_only_one_packet_of_a_backlog_of_broadcasts():
+    bench = quiet("a", "b", "c", **UNPROBED)
+    for _ in range(6):
+        bench.do("broadcast", bytes(1000))
+    bench.wait(0.01)
+    bench.clear()
+    bench.wait(5.0)
+    deliveries = [(sent.at, sent.address) for sent in bench.sent]
+    assert deliveries
+    assert len(set(deliveries)) == len(deliveries)
+
+
+def test_a_backlog_is_sent_completely_in_a_cluster_of_two():
+    bench = quiet("a", **UNPROBED)
+    for _ in range(10):
+        bench.do("broadcast", bytes(1000))
+    bench.wait(8.0)
+    assert len(bench.messages(Broadcast)) == 10 * bench.config.transmit_floor
+
+
+def test_gossip_continues_after_a_round_that_picked_only_the_source_of_a_broadcast():
+    bench = quiet("a", "b", **UNPROBED, eager_copies=0, gossip_nodes=1, retransmit_mult=8)
+    bench.receive("a", Broadcast("a", 1, 1, b"x"))
+    bench.wait(9.0)
+    assert len(bench.messages(Broadcast, to="b")) == 8

@@ -89,6 +89,13 @@ AREAS = {
         "engine/_claims engine/_anti_entropy engine/membership",
         "engine/claims engine/anti_entropy engine/membership engine/test_*.py",
     ),
+    "messages": Area(
+        "engine/_messaging engine/_queue engine/_gossip.py _runtime/messages"
+        " _runtime/subscription.py _runtime/iterator.py",
+        "engine/messaging engine/test_*.py runtime/messages api/test_message*.py"
+        " api/test_events.py api/test_memberlist_relay.py api/blocking/test_posting.py"
+        " api/blocking/test_messages*.py",
+    ),
     "finding": Area("services/_finding _runtime/finding", "services/finding runtime/finding"),
     "quorum": Area(
         "services/_quorum _runtime/quorum.py _runtime/readiness.py",

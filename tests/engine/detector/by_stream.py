@@ -10,10 +10,10 @@ from trio_gossip.codec.messages import (
 )
 
 
-def answering_by_stream():
+def answering_by_stream(probes=2):
     """Return a bench with updates for ``x``, which has acked its probes only by stream."""
     bench = watching("x", "a")
-    for _ in range(2):
+    for _ in range(probes):
         start_probe(bench)
         exchange = streams_to(bench, "x")[-1]
         bench.do("exchange_opened", exchange)

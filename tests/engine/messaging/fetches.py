@@ -1,5 +1,6 @@
 """Long broadcasts, and the peer's side of their fetch."""
 
+from trio_gossip.codec._services import LAZY_PUSH_SERVICE
 from trio_gossip.codec.messages import (
     ServiceAnswer,
     ServiceRequest,
@@ -22,3 +23,10 @@ def respond_to_fetch(bench, payload=LONG):
     exchange, request, _ = last_fetch(bench)
     bench.frames(exchange, ServiceAnswer(payload))
     return request.payload
+
+
+def fetch_from(bench, counter):
+    """Fetch one of the bench's own long broadcasts, as member ``a``."""
+    epoch = bench.engine.local.incarnation
+    broadcast_id = epoch.to_bytes(8, "big") + counter.to_bytes(8, "big") + b"me"
+    bench.frames(bench.accept("a"), ServiceRequest("a", "me", LAZY_PUSH_SERVICE, broadcast_id))

@@ -22,6 +22,7 @@ from trio_gossip.codec.messages import (
 )
 from trio_gossip.engine._context import ANSWERS_MAX
 from trio_gossip.engine._messaging import gaps, lazy_push, ordering
+from trio_gossip.engine._messaging.sequence import LIFE_STEP
 from trio_gossip.engine._queue.pace import overtaking_time
 
 REQUEST, GONE = 0, 1
@@ -67,6 +68,17 @@ def test_missing_broadcasts_are_requested_from_their_origin():
     wait_retries(bench, 3)
     assert len(gap_messages(bench, "a")) == 2
     assert sorted(payloads_of(bench), key=int) == [b"5", b"6", b"7", b"8", b"9", b"10", b"11"]
+
+
+def test_a_gap_whose_origin_was_reaped_is_given_up_without_a_request():
+    bench = bench_of_three(cold_gaps=(5.0,), reap_time=0.2, gossip_to_dead_time=0.1)
+    receive_broadcasts(bench, 1, 3)
+    bench.receive("a", Dead(1, "a", "a"))
+    wait_retries(bench, gaps.TRIES - 1)
+    assert bench.engine.member("a") is None
+    wait_retries(bench, 2)
+    assert not gap_messages(bench, "a")
+    assert bench.count("broadcast_missed") == 1
 
 
 def test_briefly_reordered_broadcasts_are_not_requested():
@@ -146,6 +158,13 @@ def test_a_rate_limited_gap_request_is_delayed_and_uses_no_retry(monkeypatch):
 
 
 # -- the sender ------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("epoch", "incarnation"), [(10, 11), (50, 10)])
+def test_a_request_raises_our_incarnation_only_if_we_have_reached_its_epoch(epoch, incarnation):
+    bench = bench_of_three(incarnation=10)
+    bench.receive("a", gap_message(REQUEST, epoch, 7, 1))
+    assert bench.engine.local.incarnation == incarnation
 
 
 def test_the_origin_resends_requested_broadcasts():
@@ -504,3 +523,10 @@ def test_the_cost_of_a_broadcast_is_certain_only_if_its_size_must_be_accepted(si
     if is_certain:
         assert cost >= 1.0
         bench.do("broadcast", bytes(size))
+
+
+def test_a_counter_that_looks_like_the_first_of_a_process_does_not_overtake_a_held_one():
+    bench = bench_of_three(broadcasts_in_order=True)
+    receive_broadcasts(bench, LIFE_STEP, LIFE_STEP + 1)
+    wait_retries(bench, 1)
+    assert list(map(int, payloads_of(bench))) == [LIFE_STEP, LIFE_STEP + 1]

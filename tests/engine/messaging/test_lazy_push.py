@@ -349,3 +349,27 @@ def test_a_second_fetch_response_is_not_delivered_again():
     bench.frames(first, ServiceAnswer(LONG))
     assert len(bench.seen(MessageReceived)) == 1
     assert bench.count("parcel_refused") == 0
+
+
+@pytest.mark.parametrize(("size", "is_announced"), [(100, False), (101, True)])
+def test_a_payload_over_lazy_bytes_is_announced_although_it_fits_a_packet(size, is_announced):
+    bench = bench_of_three(lazy_bytes=100)
+    bench.do("broadcast", bytes(size))
+    bench.wait(0.01)
+    assert bool(bench.messages(Announce)) == is_announced
+    assert bool(bench.messages(Broadcast)) != is_announced
+
+
+def test_no_fetch_is_awaited_for_a_broadcast_that_was_made_while_alone():
+    bench = Bench()
+    bench.do("broadcast", LONG)
+    bench.know("a")
+    bench.do("broadcast", LONG)
+    assert bench.engine.unfetched_broadcasts() == {2}
+
+
+def test_the_numbers_in_another_members_announcement_do_not_raise_our_incarnation():
+    bench = Bench(incarnation=10)
+    bench.know("a", incarnation=10)
+    bench.receive("a", Announce("a", 10, 7, len(LONG)))
+    assert bench.engine.local.incarnation == 10

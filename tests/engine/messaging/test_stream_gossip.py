@@ -3,12 +3,15 @@
 import pytest
 
 from tests.engine.bench import CODEC, alive
-from tests.engine.detecting import watching
+from tests.engine.detecting import stream_connects, watching
 from tests.engine.detector.by_stream import answering_by_stream
 from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._model.failures import RefusalReason
 from trio_gossip._model.members import MemberState
 from trio_gossip.codec.messages import Broadcast, Ping, Refusal, ServiceAnswer, ServiceRequest
 from trio_gossip.engine._messaging.stream_gossip import STREAM_GOSSIP_SERVICE
+
+NO_SERVICE = Refusal(RefusalReason.INCOMPATIBLE, "no such service")
 
 
 def tunnel(bench, packet):
@@ -50,3 +53,31 @@ def test_a_tunnelled_ping_is_not_acked_but_the_gossip_beside_it_is_applied():
 def test_the_service_has_no_commands():
     with pytest.raises(LocalProtocolError, match="has no commands"):
         watching("a").do("call_service", STREAM_GOSSIP_SERVICE, object(), token=1)
+
+
+def tunnelling(stream_acks):
+    """Return a bench and its open tunnel to ``x``, which has acked some probes only by stream."""
+    bench = answering_by_stream(stream_acks)
+    exchange = stream_connects(bench, "x")
+    [request] = bench.frames_sent(exchange)
+    assert request.service == STREAM_GOSSIP_SERVICE
+    bench.clear()
+    return bench, exchange
+
+
+def test_a_packet_whose_tunnel_is_refused_is_sent_as_a_datagram():
+    bench, exchange = tunnelling(stream_acks=2)
+    bench.frames(exchange, NO_SERVICE)
+    assert len(bench.messages(Broadcast, to="x")) == 1
+
+
+def test_a_packet_whose_tunnel_is_accepted_is_not_sent_again():
+    bench, exchange = tunnelling(stream_acks=2)
+    bench.frames(exchange, ServiceAnswer(b""))
+    assert not bench.sent
+
+
+def test_a_packet_that_also_went_as_a_datagram_is_not_sent_again_after_a_refusal():
+    bench, exchange = tunnelling(stream_acks=1)
+    bench.frames(exchange, NO_SERVICE)
+    assert not bench.sent
