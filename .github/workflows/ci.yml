@@ -10,6 +10,7 @@ jobs:
         python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
     runs-on: ubuntu-latest
     timeout-minutes: 60
+    env: {REQUIRE_OLD_VERSIONS: "1"}
     steps:
       - uses: actions/checkout@v7
         with: {fetch-depth: 0} # tests extract older versions from the history
@@ -25,6 +26,7 @@ jobs:
         target: [test-lowest, test-newest, test-free-threaded]
     runs-on: ubuntu-latest
     timeout-minutes: 60
+    env: {REQUIRE_OLD_VERSIONS: "1"}
     steps:
       - uses: actions/checkout@v7
         with: {fetch-depth: 0}
@@ -53,6 +55,7 @@ jobs:
         target: [lint, test-long, cover, seeds, fuzz-short]
     runs-on: ubuntu-latest
     timeout-minutes: 90
+    env: {REQUIRE_OLD_VERSIONS: "1"}
     steps:
       - uses: actions/checkout@v7
         with: {fetch-depth: 0}

@@ -6,9 +6,13 @@ import subprocess
 
 import pytest
 
+from tests.compatibility.versions import REQUIRE_VARIABLE
 from tests.project.files import ROOT
 
 pytestmark = pytest.mark.skipif(shutil.which("make") is None, reason="needs make")
+needs_ci_scripts = pytest.mark.skipif(
+    not (ROOT / ".ci").exists(), reason="a source archive has no CI scripts"
+)
 
 PYTHON_WITHOUT_PIP = """
 [ "$2" = venv ] || exit 0
@@ -73,7 +77,7 @@ def test_an_environment_is_complete_only_with_pip(machine, files, is_created):
     assert ("python3 -m venv" in machine.run("make", "--dry-run", "demo").stdout) == is_created
 
 
-@pytest.mark.skipif(not (ROOT / ".ci").exists(), reason="a source archive has no CI scripts")
+@needs_ci_scripts
 @pytest.mark.parametrize(("uid", "obstacle"), [(1000, "only root"), (0, "could not be cloned")])
 def test_ci_says_why_it_cannot_be_a_stranger_and_runs_the_command_once(machine, uid, obstacle):
     machine.stub("id", f"echo {uid}")
@@ -83,3 +87,17 @@ def test_ci_says_why_it_cannot_be_a_stranger_and_runs_the_command_once(machine, 
     assert obstacle in notice
     assert output == ["tested"]
     assert done.returncode == 3
+
+
+@pytest.mark.long
+@needs_ci_scripts
+@pytest.mark.parametrize(("is_shallow", "value"), [("false", "1"), ("true", "")])
+def test_ci_requires_the_old_versions_unless_the_clone_is_shallow(machine, is_shallow, value):
+    # Without root and sudo, the script installs nothing.
+    machine.stub("id", "echo 1000")
+    machine.stub("sudo", "exit 1")
+    machine.stub("git", f"echo {is_shallow}")
+    machine.stub("make", f'echo "$*: ${REQUIRE_VARIABLE}"')
+    output = machine.run(ROOT / ".ci/run").stdout.splitlines()
+    assert f"demo test: {value}" in output
+    assert f"test-long: {value}" in output
