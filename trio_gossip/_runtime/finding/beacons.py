@@ -91,7 +91,8 @@ class Beacons:
         established_ms = self._established_ms()
         wait_seconds = self._finding.wait_seconds(now)
         own = Beacon(Kinship.SAME, self.is_automatic, self._token, established_ms, wait_seconds)
-        # A test hides only from the other processes of its own host.
+        # A test hides only from the other processes of its own host. Outside of a test run the
+        # labels are the same either way, so the first term only saves the look-up of the source.
         is_public = not (self.locator.test_run and self.locator.is_own(source))
         labels = [label for form in self._labels(is_public=is_public) for label in form]
         response = respond_untrusted(query, self._host.engine.cluster_id, labels, own)

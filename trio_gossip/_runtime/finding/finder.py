@@ -163,6 +163,8 @@ class Finder(Feature):
         was_remote = member.name in peers.remote
         peers.update(member)
         self.finding.silence.record_member(member.address.host)
+        # Waiting for the last host only saves work: no seed is reported as silent before its loss,
+        # which overwrites the entry of every seed.
         if was_remote and not peers.remote:
             # Only a leave or a closed port proves an end. A silent member may be behind a firewall.
             is_unheard = isinstance(event, MemberFailed) and event.evidence is not Evidence.REFUSED

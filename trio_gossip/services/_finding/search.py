@@ -246,7 +246,8 @@ class Search:
         return self._is_join and self._place.is_seed and not self._results and not has_tried
 
     def _start_dial(self, port: int, beacon: Beacon | None, now: float) -> None:
-        # A member cannot refuse itself, and a silent process has not said whose it is.
+        # A member cannot refuse itself, and a silent process has not said whose it is. The step
+        # rules out both, so the test for None only narrows the type.
         if beacon is not None and self.step is SearchStep.DIALLING:
             self._place.record_attempt(port, beacon, now, is_named=self._peers.is_named)
         self._dialling.add(port)

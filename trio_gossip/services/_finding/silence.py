@@ -119,7 +119,9 @@ class Silence:
         self._hosts = {
             host: known.get(host) or _SeedHost(now, self._peers.is_local(host)) for host in hosts
         }
-        if self._hosts.keys() - known.keys():  # a pod can join before DNS lists it
+        # A pod can join before DNS lists it. Without a new host the scan would change nothing,
+        # because each membership event calls `record_member`.
+        if self._hosts.keys() - known.keys():
             for member in self._peers.table.members():
                 self.record_member(member.address.host)
 

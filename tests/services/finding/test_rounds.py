@@ -1,0 +1,102 @@
+"""Which places the rounds of a member search."""
+
+import pytest
+
+from tests.services.finding.table import (
+    ELSEWHERE,
+    FIRST,
+    HERE,
+    LOOPBACK,
+    SECOND,
+    SEED,
+    SIGNPOST,
+    WRONG_KEY,
+    beacon_of,
+    knowing,
+)
+from trio_gossip import Address, Config
+from trio_gossip.services._finding.finding import PLACES_PER_ROUND, Finding
+from trio_gossip.services._finding.place import Place
+
+SEEDS = {"web": [Address(SEED, 0)]}
+
+
+def finding_with(peers, *, can_search=True):
+    return Finding(peers, Config.lan(name="me"), can_search=can_search)
+
+
+def due_hosts(finding, now=0.0, *, is_established=True):
+    return [place.host for place in finding.due(now, is_established=is_established)]
+
+
+def resting_until_two():
+    """Return a finding whose seed has been surveyed twice in vain."""
+    finding = finding_with(knowing())
+    finding.set_seeds(SEEDS, 0.0)
+    for now in (0.0, 1.0):
+        finding.place(SEED, None).prober.plan([], [SIGNPOST], now, None)
+    return finding
+
+
+def test_an_empty_host_gets_its_rest_although_its_name_is_resolved_again():
+    finding = resting_until_two()
+    finding.set_seeds(SEEDS, 1.5)
+    assert due_hosts(finding, 1.5) == []
+    assert due_hosts(finding, 2.0) == [SEED]
+
+
+def test_a_host_with_a_silent_process_is_searched_without_a_rest():
+    finding = resting_until_two()
+    finding.place(SEED, None).record_survey({}, [FIRST], [], 1.0)
+    assert due_hosts(finding, 1.5) == [SEED]
+
+
+def test_a_host_that_is_no_longer_a_seed_is_searched_only_while_it_refuses():
+    finding = finding_with(knowing())
+    finding.set_seeds({"web": [Address(SEED, 0), Address(ELSEWHERE, 0)]}, 0.0)
+    finding.place(SEED, None).record_failure(FIRST, beacon_of("a"), WRONG_KEY, 0.0, is_named=True)
+    finding.set_seeds({"web": []}, 0.0)
+    assert due_hosts(finding) == [SEED]
+
+
+@pytest.mark.parametrize(
+    ("peer_host", "is_established", "due"),
+    [(ELSEWHERE, True, []), (ELSEWHERE, False, [SEED]), (HERE, True, [SEED])],
+)
+def test_a_seed_with_a_port_is_left_to_the_engine_once_a_member_is_ready_with_another_host(
+    peer_host, is_established, due
+):
+    finding = finding_with(knowing(peer=peer_host))
+    finding.place(SEED, FIRST)
+    assert due_hosts(finding, is_established=is_established) == due
+
+
+def test_a_member_without_beacons_follows_up_only_on_refusals():
+    finding = finding_with(knowing(), can_search=False)
+    finding.place(ELSEWHERE, FIRST)
+    finding.place(SEED, FIRST).record_failure(FIRST, None, WRONG_KEY, 0.0, is_named=True)
+    assert due_hosts(finding) == [SEED]
+
+
+@pytest.mark.parametrize(("others", "due"), [({}, [LOOPBACK]), ({"successor": HERE}, [])])
+def test_the_own_host_is_searched_again_when_its_last_neighbour_is_lost(others, due):
+    finding = finding_with(knowing(**others))
+    finding.own_host = Place(LOOPBACK, is_seed=False)
+    assert due_hosts(finding) == []
+    finding.own_host.record_joined(SECOND, "lost")
+    chosen = finding.take_turns(finding.due(0.0, is_established=True))
+    assert [place.host for place in chosen] == due
+
+
+def test_a_neighbour_does_not_end_the_search_of_a_seed():
+    finding = finding_with(knowing(neighbour=HERE))
+    finding.set_seeds(SEEDS, 0.0)
+    assert due_hosts(finding) == [SEED]
+
+
+def test_the_seeds_that_do_not_fit_into_a_round_are_searched_in_the_next():
+    finding = finding_with(knowing())
+    places = [finding.place(f"10.0.1.{number}", None) for number in range(2 * PLACES_PER_ROUND)]
+    first = finding.take_turns(finding.due(0.0, is_established=True))
+    second = finding.take_turns(finding.due(0.0, is_established=True))
+    assert first + second == places

@@ -1,0 +1,162 @@
+"""When a refused member gives way, and for how long."""
+
+import pytest
+
+from tests.services.finding.table import (
+    ELSEWHERE,
+    FIRST,
+    LOOPBACK,
+    SEED,
+    TIMEOUT,
+    WRONG_CLUSTER,
+    WRONG_KEY,
+    beacon_of,
+    knowing,
+)
+from trio_gossip import Config, NameTakenError, PeerBusyError
+from trio_gossip.services._finding.finding import RESTART_SECONDS, ROUND_SECONDS, Finding, Standing
+from trio_gossip.services._finding.place import REDIAL_SECONDS, REDIAL_SECONDS_MAX, Place
+
+READY = beacon_of("a")
+
+
+def finding_with(**hosts_by_name):
+    return Finding(knowing(**hosts_by_name), Config.lan(name="me", seed=1), can_search=True)
+
+
+def fail(finding, error, now=0.0, *, beacon=READY, seed_port=None):
+    finding.place(SEED, seed_port).record_failure(FIRST, beacon, error, now, is_named=True)
+
+
+def standing_of(finding, now=0.0, *, age=None):
+    """Judge a member that has been ready for ``age`` seconds, or is starting."""
+    finding.judge(finding.find_refusal(age, now), now, is_supported=age is not None)
+    return finding.standing
+
+
+@pytest.mark.parametrize(
+    ("peers", "age", "standing"),
+    [
+        ({"peer": ELSEWHERE}, 1.0, Standing.SPLIT),
+        ({"peer": ELSEWHERE}, None, Standing.REFUSED),
+        ({}, 1.0, Standing.REFUSED),
+    ],
+)
+def test_only_a_ready_member_with_peers_withstands_a_refusal(peers, age, standing):
+    finding = finding_with(**peers)
+    assert standing_of(finding, age=age) is Standing.ACCEPTED
+    fail(finding, WRONG_KEY)
+    assert standing_of(finding, age=age) is standing
+
+
+@pytest.mark.parametrize(
+    ("error", "standing"),
+    [
+        (WRONG_KEY, Standing.WAITING),
+        (NameTakenError(), Standing.ACCEPTED),
+        (TIMEOUT, Standing.ACCEPTED),
+    ],
+)
+def test_a_member_waits_for_a_restart_only_if_the_refusal_would_outlast_it(error, standing):
+    finding = finding_with()
+    fail(finding, error, 0.0)
+    fail(finding, error, 2.0)
+    assert standing_of(finding, 2.0) is Standing.REFUSED
+    finding.place(SEED, None).record_survey({}, [], [FIRST], 3.0)
+    assert standing_of(finding, 3.0) is standing
+    assert standing_of(finding, 2.0 + RESTART_SECONDS) is Standing.ACCEPTED
+
+
+@pytest.mark.parametrize(
+    ("has_had_peers", "standing"), [(False, Standing.WAITING), (True, Standing.ACCEPTED)]
+)
+def test_only_a_new_member_waits_with_the_member_that_it_has_joined(has_had_peers, standing):
+    finding = finding_with()
+    finding.begin_join(has_had_peers=has_had_peers)
+    finding.place(SEED, None).wait_until = 30.0
+    finding.end_join()
+    assert standing_of(finding) is standing
+
+
+def test_one_timeout_holds_back_only_a_starting_member_and_is_not_reported():
+    finding = finding_with()
+    fail(finding, TIMEOUT)
+    assert standing_of(finding, age=1.0) is Standing.ACCEPTED
+    assert standing_of(finding) is Standing.REFUSED
+    assert finding.advice is None
+
+
+@pytest.mark.parametrize(
+    ("now", "beacon", "standing"),
+    [
+        (REDIAL_SECONDS, READY, Standing.REFUSED),
+        (REDIAL_SECONDS / 2, READY, Standing.ACCEPTED),
+        (REDIAL_SECONDS, beacon_of("successor"), Standing.ACCEPTED),
+    ],
+)
+def test_a_second_timeout_proves_a_refusal_only_after_a_pause_and_by_the_same_process(
+    now, beacon, standing
+):
+    finding = finding_with()
+    fail(finding, TIMEOUT)
+    fail(finding, TIMEOUT, now, beacon=beacon)
+    assert standing_of(finding, now, age=1.0) is standing
+
+
+def test_a_rejection_right_after_a_timeout_is_a_certain_refusal():
+    finding = finding_with()
+    fail(finding, TIMEOUT)
+    fail(finding, WRONG_KEY)
+    assert standing_of(finding, age=1.0) is Standing.REFUSED
+
+
+def test_a_ready_member_does_not_give_way_to_one_of_unknown_age():
+    finding = finding_with()
+    for now in (0.0, 2.0):
+        fail(finding, WRONG_KEY, now, beacon=None, seed_port=FIRST)
+    assert standing_of(finding, 2.0, age=1.0) is Standing.ACCEPTED
+    assert standing_of(finding, 2.0) is Standing.REFUSED
+
+
+def test_a_member_that_says_it_is_busy_ends_its_refusal():
+    finding = finding_with()
+    fail(finding, WRONG_KEY)
+    fail(finding, PeerBusyError("busy"))
+    assert standing_of(finding) is Standing.ACCEPTED
+
+
+@pytest.mark.parametrize("error", [TIMEOUT, WRONG_CLUSTER])
+def test_a_silent_seed_that_is_down_or_of_another_cluster_holds_nobody_back(error):
+    finding = finding_with()
+    fail(finding, error, beacon=None, seed_port=FIRST)
+    assert standing_of(finding) is Standing.ACCEPTED
+
+
+def test_a_silent_process_of_another_cluster_is_not_dialled_in_each_round():
+    place = Place(SEED)
+    place.record_failure(FIRST, None, WRONG_CLUSTER, 0.0, is_named=True)
+    assert not place.may_dial(FIRST, None, 10 * REDIAL_SECONDS_MAX)
+
+
+def test_an_unnamed_neighbour_that_only_times_out_is_not_given_up():
+    place = Place(LOOPBACK, is_seed=False)
+    for now in (0.0, 2.0):
+        place.record_failure(FIRST, READY, TIMEOUT, now, is_named=False)
+    assert place.may_dial(FIRST, READY, 2.0 + REDIAL_SECONDS_MAX)
+
+
+def test_a_seed_that_rejects_this_member_while_it_starts_is_not_given_up():
+    place = Place(SEED)
+    starting = beacon_of("a", established_ms=0)
+    for now in (0.0, 2.0):
+        place.record_failure(FIRST, starting, WRONG_KEY, now, is_named=False)
+    assert place.may_dial(FIRST, starting, 2.0 + REDIAL_SECONDS_MAX)
+
+
+def test_the_members_of_a_large_cluster_share_the_rounds_unless_they_are_refused():
+    finding = finding_with(**{f"peer-{number}": ELSEWHERE for number in range(20)})
+    pauses = [finding.next_pause() for _ in range(10)]
+    assert pauses[-1] > 2 * ROUND_SECONDS
+    fail(finding, WRONG_KEY)
+    assert standing_of(finding) is Standing.REFUSED
+    assert finding.next_pause() < 2 * ROUND_SECONDS
