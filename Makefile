@@ -65,10 +65,11 @@ help:
 	@echo "make clean      remove $(VENV), the built manual and the caches"
 
 # venv installs pip last, so an environment without it is incomplete, and is created again.
-# A failed attempt removes its links to Python, which venv would keep even for another PYTHON.
+# Its links to Python go first, because venv would keep them even for another PYTHON.
 $(BIN)/pip:
 	$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and "trio-gossip needs Python 3.11 or later; run make PYTHON=/path/to/python3.11")'
-	$(PYTHON) -m venv $(VENV) || { rm -f $(BIN)/python*; exit 1; }
+	rm -f $(BIN)/python*
+	$(PYTHON) -m venv $(VENV)
 
 $(STAMP): pyproject.toml $(CONSTRAINTS) | $(BIN)/pip
 	$(INSTALL) "pip>=25.1"

@@ -63,8 +63,9 @@ def test_only_off_linux_make_test_announces_and_runs_the_portable_selection(
 def test_an_environment_whose_creation_failed_is_created_again(machine):
     machine.stub("python3", PYTHON_WITHOUT_PIP)
     assert machine.run("make", "demo").returncode != 0
-    assert list((machine.folder / ".venv/bin").iterdir()) == []
-    assert "python3 -m venv" in machine.run("make", "--dry-run", "demo").stdout
+    machine.stub("other-python", '[ "$2" != venv ] || touch "$3/bin/pip"')
+    assert machine.run("make", ".venv/bin/pip", "PYTHON=other-python").returncode == 0
+    assert os.listdir(machine.folder / ".venv/bin") == ["pip"]  # nothing of the first Python
 
 
 @pytest.mark.parametrize(("files", "is_created"), [("python", True), ("python pip", False)])

@@ -77,7 +77,8 @@ async def test_what_a_handler_starts_in_another_member_pauses_with_that_one(
             b.add_singleton("job", job)
 
         await a.ask("a", "revive")
-        await started.wait()
+        with trio.fail_after(60):
+            await started.wait()
         ticks.clear()
         with gossip_network.pause(paused):
             await trio.sleep(3)
