@@ -91,7 +91,7 @@ AREAS = {
     ),
     "messages": Area(
         "engine/_messaging engine/_queue engine/_gossip.py _runtime/messages"
-        " _runtime/subscription.py _runtime/iterator.py",
+        " _runtime/subscription.py _runtime/unread.py _runtime/iterator.py",
         "engine/messaging engine/test_*.py runtime/messages api/test_message*.py"
         " api/test_events.py api/test_memberlist_relay.py api/blocking/test_posting.py"
         " api/blocking/test_messages*.py",

@@ -27,7 +27,13 @@ def raise_unwrapped(group: BaseExceptionGroup[BaseException]) -> NoReturn:
 
 
 def is_request_to_stop(error: BaseException) -> bool:
-    """Return whether an exception holds Ctrl-C or only cancellations, and so is no failure."""
+    """Return whether an exception holds Ctrl-C, or only cancellations and successful exits."""
     group = BaseExceptionGroup("", [error])  # so that a bare exception needs no case of its own
-    _cancellations, others = group.split(trio.Cancelled)
+    _orderly, others = group.split(_is_orderly_end)
     return others is None or others.subgroup(KeyboardInterrupt) is not None
+
+
+def _is_orderly_end(error: BaseException) -> bool:
+    if isinstance(error, SystemExit):
+        return error.code in (0, None)
+    return isinstance(error, trio.Cancelled)

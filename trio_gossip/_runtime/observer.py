@@ -45,6 +45,12 @@ class Observer(Protocol):
     def flush_ended(self, what: str, result: tuple[str, ...] | BaseException) -> None:
         """Note the members that a flush has named, or its error."""
 
+    def message_kept(self, sender: str) -> None:
+        """Note a reliable message that waits for the program's first subscription."""
+
+    def message_dropped(self, sender: str, reason: str) -> None:
+        """Note a message that the program, or one of its subscriptions, does not get."""
+
     def published(self, topic: str) -> None:
         """Note a message that the program has published. Any thread may call this."""
 

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
+from trio_gossip._api.cluster import observe_events
 from trio_gossip._model.as_json import event_record, text_fields
 from trio_gossip._model.errors import LocalProtocolError
-from trio_gossip._runtime.subscription import as_observer
 from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip._util.white_space import text_without_marks
 
@@ -70,7 +70,7 @@ async def _cancel_on_disconnect(receive: Receive, scope: trio.CancelScope) -> No
 async def _forward_events(
     cluster: Cluster, channel: trio.MemorySendChannel[Mapping[str, Any]]
 ) -> None:
-    with as_observer(cluster.events()) as events:
+    with observe_events(cluster) as events:
         async for event in events:
             await channel.send({"time": round(time.time(), 3), **event_record(event)})
     await channel.aclose()  # the cluster has stopped, which ends the response

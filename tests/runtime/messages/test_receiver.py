@@ -1,5 +1,7 @@
 """The receiver of reliable messages and its subscriptions, with the test as the sender."""
 
+from types import SimpleNamespace
+
 import trio
 from trio.testing import memory_stream_pair, wait_all_tasks_blocked
 
@@ -7,7 +9,8 @@ from tests.runtime.feature_host import FeatureHost
 from tests.runtime.raw_streams import encoded, frames_in, read_all
 from trio_gossip._model.failures import RefusalReason
 from trio_gossip._runtime.messages.receiver import HANDLER_NAME, IDLE_SECONDS, MessageReceiver
-from trio_gossip._runtime.subscription import Subscriptions
+from trio_gossip._runtime.subscription import Reader, Subscriptions
+from trio_gossip._runtime.unread import UnreadMessages
 from trio_gossip.codec.messages import Ask, Refusal, Withdraw
 
 TIMEOUT = 2.0
@@ -18,9 +21,10 @@ class Connection:
     """A message connection that is being served. ``stream`` is the sender's end."""
 
     def __init__(self, nursery):
-        self.subscriptions = Subscriptions(PATIENCE)
         self.stream, self.served_stream = memory_stream_pair()
         host = FeatureHost(nursery, stream_timeout=TIMEOUT)
+        unread = UnreadMessages(host, SimpleNamespace(is_starting=False))
+        self.subscriptions = Subscriptions(host, unread, PATIENCE)
         nursery.start_soon(self._serve, MessageReceiver(host, self.subscriptions))
 
     async def _serve(self, receiver):
@@ -28,7 +32,7 @@ class Connection:
             await receiver.serve("a", self.served_stream)
 
     def events(self, limit):
-        return self.subscriptions.add((), 0, limit)
+        return self.subscriptions.add((), 0, limit, Reader.PROGRAM)
 
     async def send(self, *frames):
         await self.stream.send_all(encoded(frames))

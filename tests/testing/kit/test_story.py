@@ -77,8 +77,9 @@ def test_a_call_and_its_write_are_told_in_order_without_their_data(kind, has_key
         async with network.clusters("a", "b", **keys) as (a, b):
             serve_visits(b)
             await a.ask("b", "visit", SECRET)
-            a.send("b", SECRET)
-            await network.run_for(1)
+            with b.events():
+                a.send("b", SECRET)
+                await network.run_for(1)
 
     network.run(main)
     assert story(network, "call", "handler", "write") == VISIT

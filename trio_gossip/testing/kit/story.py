@@ -228,6 +228,16 @@ class Narrator:
         else:
             self._tell("flush", f"gets {type(result).__name__} from the flush of its {what}")
 
+    # -- broadcasts and direct messages -------------------------------------------------
+
+    def message_kept(self, sender: str) -> None:
+        """Tell of a message that has arrived before the program could subscribe."""
+        self._tell("message", f"keeps {_describe_message(sender)} for its first subscription")
+
+    def message_dropped(self, sender: str, reason: str) -> None:
+        """Tell of a dropped message."""
+        self._tell("message", f"drops {_describe_message(sender)}: {reason}")
+
     # -- topics -------------------------------------------------------------------------
 
     def published(self, topic: str) -> None:
@@ -294,6 +304,11 @@ def _without_values(warning: str) -> str:
     """Cut a warning where it begins to quote an error of the program, which may quote a value."""
     quoting = _QUOTING.search(warning)
     return warning if quoting is None else warning[: quoting.end()]
+
+
+def _describe_message(sender: str) -> str:
+    # The wire formats of memberlist and Serf do not name the sender.
+    return f"a message from {sender}" if sender else "a message"
 
 
 def _describe_key(place: Scope | str, key: str) -> str:
