@@ -34,12 +34,14 @@ DISTANT_CRASH = figures("# s at a round-trip time of # ms")
 HANG = figures("is declared failed after # to # s")
 (CONTACT_LOST_SECONDS,) = figures("Within # s it gets")
 (PATIENCE,) = figures("seconds, # s by default")
+(SHORTENED_WAIT,) = figures("awareness_max=1`` gives about # s")
 JOINT_FAILURES = {
     (victims, size, failure): figures(f"{victims} of {size} {failure} # to # s")
     for victims, size, failure in [
         (5, 10, "hosts vanish"),
         (2, 4, "hosts vanish"),
         (2, 3, "processes crash"),
+        (7, 8, "processes crash"),
         (2, 3, "hosts vanish"),
     ]
 }
@@ -152,6 +154,17 @@ def test_detection_times_of_simultaneous_failures_match_the_docs(victims, size, 
     low, high = JOINT_FAILURES[victims, size, failure]
     for seconds in detection_times("lan", size, victims=victims, host=failure == "hosts vanish"):
         assert low <= seconds <= high
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_two_settings_shorten_the_wait_of_the_last_host(seed):
+    simulation = Simulation(seed)
+    simulation.start_converged(["a", "b", "c"], max_factor=1, awareness_max=1)
+    simulation.run(10)
+    for name in "bc":
+        simulation.crash(name, host=True)
+    simulation.run(SHORTENED_WAIT + 1)
+    assert len(times(simulation, MemberFailed)) == 2
 
 
 @pytest.mark.parametrize("seed", SEEDS)
