@@ -46,6 +46,29 @@ Network namespaces (--netns; needs root and nftables; half an hour):
   - "recovered" counts from the end of the fault. A cluster that has not
     converged 45 s later counts as "never", and its lost members are restarted.
 
+The whole job (--compare CASE ...; a quarter of an hour for all cases):
+  One table gives the median and range of --times runs. A run that has no
+  result --limit seconds after its fault is reported as such, and counts as the
+  slowest. Clusters rest for 10 s after they have converged.
+
+  - start: Launch a process, until it and its seed see each other. Memory is
+    its resident size after that.
+  - two-killed, half-killed: Send SIGKILL to two of 3 members, or to half of
+    30, until every survivor has declared every victim failed.
+  - two-cut-off: Take down the links of two of 3 hosts, until the third has
+    declared both failed.
+  - split: Drop all IP packets between the halves of 10 hosts for 60 s, or
+    until they have declared each other failed if that takes longer. The time
+    counts from the end of the split. Neither program calls join again.
+  - broadcasts: Random members of 30 broadcast 32 bytes, at 10 and at 100 a
+    second in all, for 10 s. Deliveries and the CPU time of all members count
+    for half as long again, and include idling. The contenders take turns.
+    memberlist does not relay messages, so its program puts each new one into
+    a TransmitLimitedQueue.
+
+  two-cut-off and split need root and nftables. Their runs are simultaneous,
+  each on its own network.
+
 Simulation (--sim; all cases together take hours):
   Real engines and the real codec run in virtual time, with the same seeds for
   all profiles, so machine load does not change the results. Links take 0.1 to
@@ -92,6 +115,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import random
 import signal
 import sys
 import tempfile
@@ -103,7 +127,10 @@ from typing import Any
 import attrs
 from common import harness
 from detection import cuts, idle, kills, returns, starving, stops
-from detection.arena import Arena, Host
+from detection.arena import Arena, Host, open_arenas
+from detection.compared import broadcasts, faults, start
+from detection.compared.plan import Plan
+from detection.compared.results import Results
 from detection.namespaces import Network, NoNamespacesError, check_namespaces
 from detection.plot import draw_file
 from detection.profiles import NoProfileError, split_profiles
@@ -114,6 +141,15 @@ from peers.building import NoPeerError, build_memberlist
 
 NODES = 30
 HOSTS = 10
+
+COMPARISONS = {
+    "start": start.start_process,
+    "two-killed": faults.kill_two,
+    "half-killed": faults.kill_half,
+    "two-cut-off": faults.cut_off_two,
+    "split": faults.heal_split,
+    "broadcasts": broadcasts.broadcast,
+}
 
 
 def parse() -> argparse.Namespace:
@@ -127,6 +163,13 @@ def parse() -> argparse.Namespace:
     part.add_argument("--starve", action="store_true", help="starve the members of CPU time")
     part.add_argument("--idle", action="store_true", help="measure the cost of idle members")
     part.add_argument("--netns", action="store_true", help="inject network faults (needs root)")
+    part.add_argument(
+        "--compare",
+        nargs="*",
+        choices=COMPARISONS,
+        metavar="CASE",
+        help="compare these cases of the whole job (default all)",
+    )
     part.add_argument("--sim", action="store_true", help="run simulated clusters")
     part.add_argument("--draw", metavar="JSON", help="plot the samples from --sim --json")
     parser.add_argument(
@@ -137,8 +180,17 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--nodes", type=int, help=f"members (default {NODES}; --netns {HOSTS})")
     parser.add_argument("--seed", type=int, default=1, help="seed for all random choices")
     parser.add_argument("--kills", type=int, help="number of kills (default 20)")
-    parser.add_argument("--times", type=int, help="repeats per fault (default 10; --netns 5)")
-    parser.add_argument("--seconds", type=float, help="duration of --starve or --idle (default 60)")
+    parser.add_argument(
+        "--times", type=int, help="repeats per fault (default 10; --netns 5; --compare 3)"
+    )
+    parser.add_argument(
+        "--limit", type=float, help="seconds to wait after a fault of --compare (default 300)"
+    )
+    parser.add_argument(
+        "--seconds",
+        type=float,
+        help="duration of --starve or --idle (default 60), or broadcasts (10)",
+    )
     parser.add_argument("--hogs", type=int, default=2, help="busy loops per core (--starve)")
     parser.add_argument("--hog-nice", type=int, default=0, help="niceness of the busy loops")
     parser.add_argument("--member-nice", type=int, default=0, help="niceness of members (--starve)")
@@ -169,6 +221,8 @@ def main() -> None:
     try:
         if options.sim:
             simulate(options)
+        elif options.compare is not None:
+            compare(options)
         elif options.netns:
             in_namespaces(options)
         else:
@@ -236,7 +290,7 @@ def in_namespaces(options: argparse.Namespace) -> None:
     try:
         check_namespaces()
     except NoNamespacesError as error:
-        print(error)
+        print(f"--netns is skipped: {error}")
         return
     n = options.nodes or (4 if options.quick else HOSTS)
     times = options.times or (1 if options.quick else 5)
@@ -259,24 +313,50 @@ def in_namespaces(options: argparse.Namespace) -> None:
     finish(options, {"cuts": all_cuts.rows, "samples": all_cuts.samples})
 
 
+def compare(options: argparse.Namespace) -> None:
+    with contenders(options) as available:
+        plan = Plan(
+            sides=available,
+            rng=random.Random(options.seed),
+            runs=options.times or (1 if options.quick else 3),
+            members=options.nodes or (4 if options.quick else NODES),
+            hosts=options.nodes or (2 if options.quick else HOSTS),
+            settle_seconds=0.0 if options.quick else 10.0,
+            split_seconds=0.0 if options.quick else 60.0,
+            broadcast_seconds=options.seconds or (1.0 if options.quick else 10.0),
+            limit=options.limit or (20.0 if options.quick else 300.0),
+        )
+        parameters = {"runs": plan.runs, "limit": plan.limit, "seed": options.seed}
+        harness.describe_run("Membership and messages: one process per member", parameters)
+        results = Results([side.name for side in available], plan.limit)
+        try:
+            for case in options.compare or COMPARISONS:
+                try:
+                    COMPARISONS[case](plan, results)
+                except NoNamespacesError as error:
+                    print(f"{case} is skipped: {error}")
+        finally:
+            results.report()
+    finish(options, {"limit": plan.limit, "samples": results.samples})
+
+
 @contextmanager
 def clusters(
     options: argparse.Namespace, n: int, hosts: Sequence[Host] = (), prefix: Sequence[str] = ()
 ) -> Iterator[list[Arena]]:
     """Start a converged cluster for each contender, and kill all of them on exit."""
-    arenas: list[Arena] = []
+    with (
+        contenders(options) as available,
+        open_arenas(available, n, options.seed, hosts, prefix) as arenas,
+    ):
+        yield arenas
+
+
+@contextmanager
+def contenders(options: argparse.Namespace) -> Iterator[list[Side]]:
+    """Yield the contenders of ``--profile``, and remove the Go program on exit."""
     with tempfile.TemporaryDirectory(prefix="bench-detection-") as folder:
-        try:
-            for side in sides(options.profile or f"lan,{GO}", Path(folder)):
-                arenas.append(Arena(side, n, options.seed, hosts, prefix))
-                arenas[-1].form()
-                harness.print_note(f"{side.name}: {n} members have converged")
-            if not arenas:
-                raise RuntimeError("no cluster to measure; check --profile")
-            yield arenas
-        finally:
-            for arena in arenas:
-                arena.close()
+        yield list(sides(options.profile or f"lan,{GO}", Path(folder)))
 
 
 def sides(text: str, folder: Path) -> Iterator[Side]:

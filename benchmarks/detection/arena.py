@@ -7,9 +7,11 @@ import random
 import signal
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 
 import attrs
+from common.harness import print_note
 from common.processes import ENDED, Child, Children, Line
 
 from detection.sides import Side
@@ -252,6 +254,25 @@ class Arena:
             if event.kind == kind and event.subject == subject and event.at >= since:
                 found.setdefault(event.observer, event.at)
         return found
+
+
+@contextmanager
+def open_arenas(
+    sides: Iterable[Side], n: int, seed: int, hosts: Sequence[Host] = (), prefix: Sequence[str] = ()
+) -> Iterator[list[Arena]]:
+    """Start a converged cluster for each contender, and kill all of them on exit."""
+    arenas: list[Arena] = []
+    try:
+        for side in sides:
+            arenas.append(Arena(side, n, seed, hosts, prefix))
+            arenas[-1].form()
+            print_note(f"{side.name}: {n} members have converged")
+        if not arenas:
+            raise RuntimeError("no cluster to measure; check --profile")
+        yield arenas
+    finally:
+        for arena in arenas:
+            arena.close()
 
 
 def pump_all(arenas: Sequence[Arena], seconds: float) -> None:

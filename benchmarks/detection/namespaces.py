@@ -8,6 +8,7 @@ sender gets no error.
 
 from __future__ import annotations
 
+import itertools
 import os
 import shutil
 import subprocess
@@ -21,6 +22,8 @@ NETWORK = "10.77.0"
 """Prefix of a /24 that exists only inside the namespaces."""
 
 HOSTS_MAX = 200
+
+_network_numbers = itertools.count()
 
 
 class NoNamespacesError(Exception):
@@ -36,7 +39,7 @@ class Network:
 
     def __init__(self, n: int) -> None:
         assert 0 < n <= HOSTS_MAX
-        prefix = f"gossip{os.getpid()}"
+        prefix = f"gossip{os.getpid()}-{next(_network_numbers)}"
         self._hub = f"{prefix}-hub"
         self._spaces = [f"{prefix}-{number}" for number in range(n)]
         self._made: list[str] = []
@@ -103,6 +106,13 @@ class Network:
         listed = ", ".join(self.hosts[target].address for target in targets)
         self.drop([f"ip saddr {self.hosts[source].address} ip daddr {{ {listed} }}"])
 
+    def split(self, group: Iterable[int]) -> None:
+        """Drop all packets between the hosts ``group`` and the others."""
+        listed = ", ".join(self.hosts[host].address for host in group)
+        outward = f"ip saddr {{ {listed} }} ip daddr != {{ {listed} }}"
+        inward = f"ip saddr != {{ {listed} }} ip daddr {{ {listed} }}"
+        self.drop([outward, inward])
+
     def deafen(self, target: int) -> None:
         """Drop all packets to host ``target``."""
         self.drop([f"ip daddr {self.hosts[target].address}"])
@@ -139,16 +149,16 @@ def check_namespaces() -> None:
     """
     missing = [tool for tool in ("ip", "nft") if shutil.which(tool) is None]
     if os.geteuid() != 0:
-        raise NoNamespacesError("--netns is skipped: it needs root")
+        raise NoNamespacesError("it needs root")
     if missing:
-        raise NoNamespacesError(f"--netns is skipped: please install {' and '.join(missing)}")
+        raise NoNamespacesError(f"please install {' and '.join(missing)}")
     try:
         with Network(2) as network:
             network.lose(0.5)
     except (OSError, subprocess.SubprocessError) as error:
         message = getattr(error, "stderr", "") or str(error)
         line = message.strip().splitlines()[0] if message.strip() else "no error message"
-        raise NoNamespacesError(f"--netns is skipped: the kernel refused: {line}") from error
+        raise NoNamespacesError(f"the kernel refused: {line}") from error
 
 
 def _run(*command: str, text: str | None = None) -> None:

@@ -1,9 +1,10 @@
 """One trio-gossip member in its own process, for ``bench_detection.py``.
 
 It writes a JSON line to standard output for each event, timed by ``time.monotonic()``, which all
-processes of a host share. It accepts ``{"do": "statistics"}`` on standard input. When standard
-input closes, it exits immediately without a leave message. ``memberlist/main.go`` implements the
-same protocol.
+processes of a host share. It accepts ``{"do": "statistics"}`` and
+``{"do": "broadcast", "payload": "BATCH:TEXT"}`` on standard input. Broadcasts that arrive are only
+counted, by batch, because printing them would add to their CPU time. When standard input closes,
+it exits immediately without a leave message. ``memberlist/main.go`` implements the same protocol.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ import os
 import signal
 import sys
 import time
+from collections import Counter
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -58,6 +60,7 @@ async def main() -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     logging.getLogger("trio_gossip").setLevel(logging.ERROR)
     config = config_of(options.profile, name=options.name, meta=options.meta.encode())
+    deliveries: Counter[str] = Counter()
     async with (
         await open_socket_transport(options.host, options.port) as transport,
         trio.open_nursery() as nursery,
@@ -70,11 +73,15 @@ async def main() -> None:
             for member in seen.members:
                 if member.name != options.name:
                     write_line(event="member_joined", member=member.name, meta=member.meta.decode())
-            nursery.start_soon(serve_commands, cluster, transport, nursery.cancel_scope)
+            nursery.start_soon(serve_commands, cluster, transport, deliveries, nursery.cancel_scope)
             if options.join:
                 nursery.start_soon(join_seeds, cluster, options.join.split(","))
             async for event in seen:
-                print_event(event)
+                if isinstance(event, events.MessageReceived):
+                    batch, _, _ = event.payload.decode().partition(":")
+                    deliveries[batch] += 1
+                else:
+                    print_event(event)
 
 
 async def join_seeds(cluster: Cluster, seeds: list[str]) -> None:
@@ -98,7 +105,10 @@ def print_event(event: Any) -> None:
 
 
 async def serve_commands(
-    cluster: Cluster, transport: SocketTransport, cancel_scope: trio.CancelScope
+    cluster: Cluster,
+    transport: SocketTransport,
+    deliveries: Counter[str],
+    cancel_scope: trio.CancelScope,
 ) -> None:
     """Execute commands from standard input until it closes."""
     rest = b""
@@ -106,7 +116,11 @@ async def serve_commands(
         async for data in commands:
             *lines, rest = (rest + data).split(b"\n")
             for line in lines:
-                assert json.loads(line) == {"do": "statistics"}, line
+                command = json.loads(line)
+                if command["do"] == "broadcast":
+                    cluster.broadcast(command["payload"].encode())
+                    continue
+                assert command == {"do": "statistics"}, line
                 counted = transport.statistics()
                 write_line(
                     done="statistics",
@@ -116,6 +130,7 @@ async def serve_commands(
                     members=len(cluster.members()),
                     health=cluster.health_score,
                     lateness=cluster.statistics().engine.lateness_max,
+                    deliveries=deliveries,
                 )
     cancel_scope.cancel()
 

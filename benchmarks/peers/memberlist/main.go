@@ -1,7 +1,7 @@
 // One hashicorp/memberlist member in its own process, for bench_detection.py.
 //
 // It implements the protocol of peers/member.py: a JSON line on standard output for each event,
-// timed by CLOCK_MONOTONIC, which all processes of a host share. It accepts {"do": "statistics"}
+// timed by CLOCK_MONOTONIC, which all processes of a host share. It accepts the same commands
 // on standard input, and exits when standard input closes.
 package main
 
@@ -54,15 +54,25 @@ func writeLine(values line) {
 // events prints the membership events that memberlist delivers to the application.
 type events struct{}
 
+// clusterSize is counted from the events, because NumMembers scans the whole table under a lock.
+var clusterSize int32
+
 func (events) printEvent(event string, node *memberlist.Node) {
 	writeLine(line{"event": event, "member": node.Name, "meta": string(node.Meta)})
 }
 
-func (it events) NotifyJoin(node *memberlist.Node)   { it.printEvent("member_joined", node) }
+func (it events) NotifyJoin(node *memberlist.Node) {
+	atomic.AddInt32(&clusterSize, 1)
+	it.printEvent("member_joined", node)
+}
+
 func (it events) NotifyUpdate(node *memberlist.Node) { it.printEvent("member_updated", node) }
 
 // NotifyLeave is also called for failed members, and no member leaves in these benchmarks.
-func (it events) NotifyLeave(node *memberlist.Node) { it.printEvent("member_failed", node) }
+func (it events) NotifyLeave(node *memberlist.Node) {
+	atomic.AddInt32(&clusterSize, -1)
+	it.printEvent("member_failed", node)
+}
 
 // logged finds suspicions in the log, because no delegate receives them. The log has the
 // prober's own suspicions, before any other member knows of them.
@@ -76,13 +86,14 @@ func (it logged) Write(text []byte) (int, error) {
 }
 
 // delegate provides the metadata that distinguishes a restarted member from its old process.
-type delegate struct{ meta []byte }
+type delegate struct {
+	*broadcasts
+	meta []byte
+}
 
-func (it delegate) NodeMeta(limit int) []byte                  { return it.meta }
-func (it delegate) NotifyMsg([]byte)                           {}
-func (it delegate) GetBroadcasts(overhead, limit int) [][]byte { return nil }
-func (it delegate) LocalState(join bool) []byte                { return nil }
-func (it delegate) MergeRemoteState(buf []byte, join bool)     {}
+func (it delegate) NodeMeta(limit int) []byte              { return it.meta }
+func (it delegate) LocalState(join bool) []byte            { return nil }
+func (it delegate) MergeRemoteState(buf []byte, join bool) {}
 
 // counting is a transport that counts outgoing datagrams, their bytes, and opened streams.
 type counting struct {
@@ -121,7 +132,8 @@ func main() {
 	config.Name = *name
 	config.BindAddr = *host
 	config.Events = events{}
-	config.Delegate = delegate{[]byte(*meta)}
+	messages := newBroadcasts(config.RetransmitMult, func() int { return int(atomic.LoadInt32(&clusterSize)) })
+	config.Delegate = delegate{messages, []byte(*meta)}
 	config.LogOutput = logged{regexp.MustCompile(`Suspect (\S+) has failed`)}
 
 	transport := &counting{}
@@ -152,7 +164,7 @@ func main() {
 	if *join != "" {
 		go joinSeeds(members, strings.Split(*join, ","))
 	}
-	serveCommands(members, transport)
+	serveCommands(members, transport, messages)
 }
 
 // joinSeeds joins the cluster, and retries until a seed responds.
@@ -166,20 +178,28 @@ func joinSeeds(members *memberlist.Memberlist, seeds []string) {
 }
 
 // serveCommands executes commands from standard input until it closes.
-func serveCommands(members *memberlist.Memberlist, transport *counting) {
+func serveCommands(members *memberlist.Memberlist, transport *counting, messages *broadcasts) {
 	commands := bufio.NewScanner(os.Stdin)
 	for commands.Scan() {
-		var command struct{ Do string }
-		if err := json.Unmarshal(commands.Bytes(), &command); err != nil || command.Do != "statistics" {
+		var command struct{ Do, Payload string }
+		if err := json.Unmarshal(commands.Bytes(), &command); err != nil {
+			fail(err)
+		}
+		if command.Do == "broadcast" {
+			messages.send(command.Payload)
+			continue
+		}
+		if command.Do != "statistics" {
 			fail(fmt.Errorf("no such command: %s", commands.Text()))
 		}
 		writeLine(line{
-			"done":    "statistics",
-			"packets": atomic.LoadUint64(&transport.packets),
-			"bytes":   atomic.LoadUint64(&transport.bytes),
-			"streams": atomic.LoadUint64(&transport.streams),
-			"members": members.NumMembers(),
-			"health":  members.GetHealthScore(),
+			"done":       "statistics",
+			"packets":    atomic.LoadUint64(&transport.packets),
+			"bytes":      atomic.LoadUint64(&transport.bytes),
+			"streams":    atomic.LoadUint64(&transport.streams),
+			"members":    members.NumMembers(),
+			"health":     members.GetHealthScore(),
+			"deliveries": messages.countDeliveries(),
 		})
 	}
 }

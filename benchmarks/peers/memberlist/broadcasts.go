@@ -1,0 +1,68 @@
+package main
+
+import (
+	"strings"
+	"sync"
+
+	"github.com/hashicorp/memberlist"
+)
+
+// message is a memberlist.UniqueBroadcast, which spares the queue a search for older versions.
+type message []byte
+
+func (it message) Invalidates(memberlist.Broadcast) bool { return false }
+func (it message) Message() []byte                       { return it }
+func (it message) Finished()                             {}
+func (it message) UniqueBroadcast()                      {}
+
+// broadcasts spreads messages and counts their deliveries. memberlist leaves it to the application
+// to relay a message and to drop its duplicates, so each member queues each new message once.
+type broadcasts struct {
+	queue      *memberlist.TransmitLimitedQueue
+	lock       sync.Mutex
+	seen       map[string]bool
+	deliveries map[string]int
+}
+
+func newBroadcasts(retransmitMult int, clusterSize func() int) *broadcasts {
+	return &broadcasts{
+		queue:      &memberlist.TransmitLimitedQueue{RetransmitMult: retransmitMult, NumNodes: clusterSize},
+		seen:       map[string]bool{},
+		deliveries: map[string]int{},
+	}
+}
+
+func (it *broadcasts) send(payload string) {
+	it.lock.Lock()
+	defer it.lock.Unlock()
+	it.seen[payload] = true // its echo is not a delivery
+	it.queue.QueueBroadcast(message(payload))
+}
+
+func (it *broadcasts) NotifyMsg(data []byte) {
+	it.lock.Lock()
+	defer it.lock.Unlock()
+	if it.seen[string(data)] {
+		return
+	}
+	payload := string(data) // a copy, because memberlist may reuse the buffer
+	it.seen[payload] = true
+	batch, _, _ := strings.Cut(payload, ":")
+	it.deliveries[batch]++
+	it.queue.QueueBroadcast(message(payload))
+}
+
+func (it *broadcasts) GetBroadcasts(overhead, limit int) [][]byte {
+	return it.queue.GetBroadcasts(overhead, limit)
+}
+
+// countDeliveries returns a copy of the counts by batch.
+func (it *broadcasts) countDeliveries() map[string]int {
+	it.lock.Lock()
+	defer it.lock.Unlock()
+	counts := map[string]int{}
+	for batch, count := range it.deliveries {
+		counts[batch] = count
+	}
+	return counts
+}
