@@ -3,15 +3,20 @@
 Like memberlist, the engine gossips in rounds to random members, in addition to SWIM's piggybacking.
 Unlike memberlist, it sends the first copies of an update eagerly, under a rate limit, and sends
 later copies to its ring successors so that no member is missed.
+
+A queued message ages only by being sent. So a broadcast whose recipients have gone is *stranded*,
+and is dropped: it would otherwise reach the next process that joins, however much later.
 """
 
 from __future__ import annotations
 
 import math
+from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip._model.members import MemberState
 from trio_gossip._util.token_bucket import TokenBucket
+from trio_gossip.engine._queue.pace import TINY_CLUSTER
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -61,12 +66,20 @@ class Gossiper:
         context: The engine's shared state.
         carry: Sends a packet over a stream to a member that datagrams may not reach. It returns
             False if the packet should also be sent as a datagram.
+        stranded: Called with the queue key of each stranded broadcast that is dropped.
     """
 
-    def __init__(self, context: Context, *, carry: Callable[[Member, bytes], bool]) -> None:
+    def __init__(
+        self,
+        context: Context,
+        *,
+        carry: Callable[[Member, bytes], bool],
+        stranded: Callable[[object], None],
+    ) -> None:
         config = context.config
         self._context = context
         self._carry = carry
+        self._stranded = stranded
         self._any = TokenBucket(config.eager_rate, config.eager_burst)
         self._full = TokenBucket(config.eager_full_rate, config.eager_full_burst)
 
@@ -115,6 +128,8 @@ class Gossiper:
         context = self._context
         queue = context.queue
         context.gossip_not_before = context.now + queue.pace.interval
+        # A round follows each failure or leave, and also the last gossip to a failed member.
+        self._drop_stranded()
         if not queue:
             return
         receivers = self._send_to_successors() if queue.pace.eager else []
@@ -133,6 +148,35 @@ class Gossiper:
         again = queue.next_due(-math.inf if is_for_others else context.now)
         if targets and again < math.inf:
             context.timers.set(("gossip", 0), max(context.gossip_not_before, again))
+
+    def before_arrival(self, replaced: str | None) -> None:
+        """Drop the stranded broadcasts, before a process that joins can count as their recipient.
+
+        Args:
+            replaced: The name of that process, if the table has its predecessor.
+        """
+        self._drop_stranded(replaced)
+        context = self._context
+        # A fast path: broadcasts are pinned only while this member is alone.
+        if context.table.active <= 1:
+            context.queue.user.unpin_all()
+
+    def _drop_stranded(self, replaced: str | None = None) -> None:
+        """Drop the broadcasts that only their source or the ``replaced`` member would get."""
+        context = self._context
+        lane = context.queue.user
+        # A fast path, which spares a large cluster the search of its table: it has a member besides
+        # this one, the source and the replaced one.
+        if not lane or context.table.active > TINY_CLUSTER:
+            return
+        recipients = (
+            entry.member.name
+            for entry in context.table
+            if self._wanted(entry) and entry.member.name != replaced
+        )
+        # Two are enough, because only one of them can be a broadcast's source.
+        for key in lane.drop_stranded(set(islice(recipients, 2))):
+            self._stranded(key)
 
     def _backlog(self, pace: Pace) -> tuple[int, int]:
         """Return the next service update's transmission count, and the packet limit of its batch.

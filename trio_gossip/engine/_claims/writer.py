@@ -30,7 +30,7 @@ from trio_gossip.engine._claims.policy import Grounds
 from trio_gossip.engine.membership._records import is_different_process, with_state
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from trio_gossip._model.members import Member
     from trio_gossip.codec.messages import Claim
@@ -109,6 +109,11 @@ class TableWriter:
     some of them write entries.
     """
 
+    before_arrival: Callable[[str | None], None]
+    """Called before a process that joins or returns is written. The argument is its name if it
+    replaces another process in the table, and otherwise None.
+    """
+
     keepers: Sequence[MemberStateKeeper]
     """The components to notify when an entry is reaped."""
 
@@ -128,6 +133,7 @@ class TableWriter:
 
         The order is:
 
+        - Drop the stranded broadcasts, if a process arrives.
         - End the member's suspicion, unless it is still a suspect.
         - Update the entry and its reap timer.
         - Update the intervals and limits that depend on the cluster size.
@@ -153,6 +159,10 @@ class TableWriter:
         if before is not None and before.address != member.address:
             reason = Reason.TAKEOVER
 
+        if before is not None and is_different_process(member, before):
+            self.before_arrival(name)
+        elif has_joined:
+            self.before_arrival(None)
         if state is not MemberState.SUSPECT and name in self.suspicions:
             self.drop_suspicion(name)
         if entry is None:
