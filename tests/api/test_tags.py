@@ -1,5 +1,9 @@
 """Tags: human-readable metadata by which members can be selected."""
 
+import itertools
+import re
+from urllib.parse import parse_qsl
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -84,3 +88,30 @@ def test_a_tag_filter_must_be_a_string_or_a_mapping():
     assert has_tags(pack_tags({"role": "web"}), {"role": "web"})
     with pytest.raises(TypeError, match="a string or a mapping, not int"):
         has_tags(b"", 5)
+
+
+def decode_by_grammar(text):
+    word = "(?:[^%&=]|%25|%26|%3D)"
+    tag = f"{word}+={word}*"
+    if not re.fullmatch(rf"\?{tag}(?:&{tag})*", text):
+        return {}
+    return dict(parse_qsl(text[1:], keep_blank_values=True))
+
+
+@pytest.mark.parametrize("length", [3, pytest.param(5, marks=pytest.mark.long)])
+def test_all_short_metadata_is_decoded_and_matched_by_the_grammar(length):
+    pieces = ["", "a", "a=", "=", "&", "%", "%25", "%26", "3D", "3d"]
+    for chosen in itertools.product(pieces, repeat=length):
+        text = "?" + "".join(chosen)
+        meta = text.encode()
+        tags = decode_by_grammar(text)
+        assert unpack_tags(meta) == tags
+        assert has_tags(meta, tags)
+        assert has_tags(meta, "a") == ("a" in tags)
+        assert has_tags(meta, "a=") == (tags.get("a") == "")
+
+
+def test_a_repeated_selection_decodes_no_tags(monkeypatch):
+    assert has_tags(b"?role=web", "role=web")
+    monkeypatch.setattr("trio_gossip._model.tags.unpack_tags", None)
+    assert not has_tags(b"?role=web", {"role": "db"})

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import Final, cast
 
 from trio_gossip._util import messagepack
@@ -23,8 +24,13 @@ with it.
 NO_SERF_TAGS: Final = SERF_MARK + b"\x80"
 """The metadata of a Serf agent without tags. Serf would read empty metadata as an empty role."""
 
+LOOKUPS_CACHED: Final = 4096
+"""Maximum number of cached lookups of one tag in one member's metadata, for the whole process.
+Beyond it, the least recently used result is dropped, and its next lookup decodes the tags.
+"""
+
 _ESCAPED: Final = re.compile("[%&=]")
-_WORD: Final = re.compile(r"(?:[^%&=]|%25|%26|%3D)*")
+_STRAY_PERCENT: Final = re.compile("%(?!25|26|3D)")
 
 
 def pack_tags(tags: Mapping[str, str], *, serf: bool = False) -> bytes:
@@ -62,12 +68,18 @@ def unpack_tags(meta: bytes) -> dict[str, str]:
         return {}
     if not text.startswith(MARK):
         return {}
+    has_escapes = "%" in text  # Few tags have any, and the others skip the work below.
+    if has_escapes and _STRAY_PERCENT.search(text):
+        return {}
     tags: dict[str, str] = {}
     for part in text[len(MARK) :].split("&"):
         name, equals, value = part.partition("=")
-        if not (name and equals and _WORD.fullmatch(name) and _WORD.fullmatch(value)):
+        if not name or not equals or "=" in value:
             return {}
-        tags[_unescape(name)] = _unescape(value)
+        if has_escapes:
+            name = _unescape(name)
+            value = _unescape(value)
+        tags[name] = value
     return tags
 
 
@@ -107,13 +119,20 @@ def has_tags(meta: bytes, wanted: Mapping[str, str] | str) -> bool:
     Raises:
         TypeError: ``wanted`` is neither a mapping nor a string.
     """
-    tags = unpack_tags(meta)
     if isinstance(wanted, str):
         name, equals, value = wanted.partition("=")
-        return name in tags and (not equals or tags[name] == value)
+        if equals:
+            return _look_up(meta, name) == value
+        return _look_up(meta, name) is not None
     if not isinstance(wanted, Mapping):  # pyright: ignore[reportUnnecessaryIsInstance]
         raise TypeError(f"tag must be a string or a mapping, not {type(wanted).__name__}")
-    return all(tags.get(name) == value for name, value in wanted.items())
+    return all(_look_up(meta, name) == value for name, value in wanted.items())
+
+
+@lru_cache(maxsize=LOOKUPS_CACHED)
+def _look_up(meta: bytes, name: str) -> str | None:
+    """Return the value of one tag, or None if ``meta`` lacks it."""
+    return unpack_tags(meta).get(name)
 
 
 def _escape(text: str) -> str:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 
 from tests.engine.bench import NEVER, UNPROBED, Bench, address_of, alive
@@ -324,3 +326,18 @@ def test_removed_seeds_are_not_retried():
     bench.clear()
     bench.wait(30.0)
     assert {each.address for each in bench.opened()} == {address_of("c")}
+
+
+def test_the_timer_follows_the_earliest_attempt_as_losses_come_and_go(monkeypatch):
+    monkeypatch.setattr(rejoin, "LOST_MAX", 4)
+    names = [f"m{number}" for number in range(8)]
+    bench = lonely(*names)
+    context = bench.engine._context
+    attempts = bench.engine._components.rejoin
+    rng = random.Random(1)
+    for name in rng.choices(names, k=100):
+        bench.wait(rng.choice([0, 0, 0.5]))
+        attempts.lost(address_of(name), name)
+        earliest = min(lost.at for lost in attempts._lost.values())
+        expected = max(earliest, context.now + rejoin.SCAN_INTERVAL)
+        assert context.timers.deadline(("rejoin", 0)) == expected

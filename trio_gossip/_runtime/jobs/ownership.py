@@ -11,10 +11,9 @@ import trio
 from trio_gossip._model.members import MemberState
 from trio_gossip._model.tags import has_tags
 from trio_gossip._runtime.host import Feature
-from trio_gossip._runtime.jobs.ranking import Ranking
+from trio_gossip._runtime.jobs.ranking import Ranking, hash_name
 from trio_gossip._util.lru import LRUDict
 from trio_gossip.engine.outputs import Remark
-from trio_gossip.services._jobs.scores import numbers
 
 if TYPE_CHECKING:
     from trio_gossip._model.events import MemberEvent
@@ -78,7 +77,7 @@ class Ownership(Feature):
         found = [member for member in engine.members() if tag is None or has_tags(member.meta, tag)]
         names = tuple(sorted(member.name for member in found))
         if stale is not None and stale.ranking.names == names:
-            # This only saves hashing each name again: a ranking depends on nothing but the names.
+            # This only saves building it again: a ranking depends on nothing but the names.
             ranking = stale.ranking
         else:
             ranking = Ranking(names)
@@ -89,10 +88,10 @@ class Ownership(Feature):
 
     def _in_order_of_preference(self, names: list[str]) -> list[str]:
         """Return members on a ring, from a start that spreads all callers evenly around it."""
-        ours = numbers(self._host.config.name)
+        ours = hash_name(self._host.config.name)
         members = self._host.engine.members()
-        rank = sum(numbers(member.name) < ours for member in members)
-        ring = sorted(names, key=numbers)
+        rank = sum(hash_name(member.name) < ours for member in members)
+        ring = sorted(names, key=hash_name)
         start = rank * len(names) // len(members)
         return ring[start:] + ring[:start]
 

@@ -8,12 +8,24 @@ moves.
 from __future__ import annotations
 
 import struct
+from functools import lru_cache
 from typing import Final
 
-from trio_gossip.services._jobs.scores import numbers
+from trio_gossip.services._jobs.scores import Numbers, numbers
 
 _LANE: Final = 64
 """Bits for each member in a packed integer. A sum of two 60-bit products fits without a carry."""
+
+NAMES_CACHED: Final = 16_384
+"""Maximum number of cached hashes of member names, for the whole process. Beyond it, the least
+recently used hash is dropped, and its name is hashed again at the next change of membership.
+"""
+
+
+@lru_cache(maxsize=NAMES_CACHED)
+def hash_name(name: str) -> Numbers:
+    """Hash a member's name. Keys do not use this cache, because they would displace the names."""
+    return numbers(name)
 
 
 class Ranking:
@@ -29,14 +41,15 @@ class Ranking:
 
     def __init__(self, names: tuple[str, ...]) -> None:
         self.names = names
-        self._x = 0
-        self._y = 0
-        for index, name in enumerate(names):
-            x, y = numbers(name)
-            self._x |= x << _LANE * index
-            self._y |= y << _LANE * index
         self._size = _LANE // 8 * len(names)
         self._scores = struct.Struct("<" + "I4x" * len(names))
+        hashes = [hash_name(name) for name in names]
+        self._x = self._pack([x for x, _ in hashes])
+        self._y = self._pack([y for _, y in hashes])
+
+    def _pack(self, values: list[int]) -> int:
+        """Pack one value for each member. Shifting them in singly would take quadratic time."""
+        return int.from_bytes(self._scores.pack(*values), "little")
 
     def owners(self, key: str, count: int) -> list[str]:
         """Return the members with the highest scores for a key, the highest first."""

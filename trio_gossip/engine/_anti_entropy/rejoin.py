@@ -122,6 +122,10 @@ class Rejoin:
         advertise a different address.
         """
         self._lost: LRUDict[Address, _Lost] = LRUDict()
+        self._next_due: _Lost | None = None
+        """The loss with the earliest attempt, or None if it has to be searched for. Without it,
+        each of many failures would search all the earlier ones.
+        """
         self._dialling: dict[Address, ExchangeId] = {}
         """The latest exchange with each address, while that exchange is open."""
 
@@ -175,9 +179,10 @@ class Rejoin:
         self.forget(address)
         lost = _Lost(name, context.now)
         self._set_next(address, lost)
-        oldest = self._lost.put(address, lost, LOST_MAX)
-        if oldest is not None:
-            oldest[1].cancel_probe()
+        evicted = self._lost.put(address, lost, LOST_MAX)
+        if evicted is not None:
+            _, oldest = evicted
+            self._on_removed(oldest)
         self._set_timer()
 
     def lost_addresses(self) -> list[Address]:
@@ -275,7 +280,12 @@ class Rejoin:
         """Stop retrying an address."""
         lost = self._lost.pop(address, None)
         if lost is not None:
-            lost.cancel_probe()
+            self._on_removed(lost)
+
+    def _on_removed(self, lost: _Lost) -> None:
+        lost.cancel_probe()
+        if lost is self._next_due:
+            self._next_due = None
 
     def _set_next(self, address: Address, lost: _Lost) -> None:
         """Schedule the next attempt, so that all members together retry as often as one would."""
@@ -290,10 +300,16 @@ class Rejoin:
         soon = (math.sqrt(age) + BACKOFF_FACTOR * sharing * pause) ** 2 - age
         longest = context.config.rejoin_interval * context.table.active * pause
         lost.at = lost.since + age + min(soon, longest)
+        if lost is self._next_due:
+            self._next_due = None  # It was postponed, so another may come first.
+        elif self._next_due is not None and lost.at < self._next_due.at:
+            self._next_due = lost
 
     def _set_timer(self) -> None:
         context = self._context
-        at = min((lost.at for lost in self._lost.values()), default=math.inf)
+        if self._next_due is None:
+            self._next_due = min(self._lost.values(), key=lambda lost: lost.at, default=None)
+        at = math.inf if self._next_due is None else self._next_due.at
         if at < math.inf:
             context.timers.set(("rejoin", 0), max(at, context.now + SCAN_INTERVAL))
 
