@@ -1,4 +1,4 @@
-"""A cancelled block of ``open_member`` is a leave on trio, and one that raises is a failure."""
+"""On trio, a block that is cancelled or exits with 0 is a leave, and an error is a failure."""
 
 from contextlib import asynccontextmanager, suppress
 
@@ -35,6 +35,17 @@ async def raise_while_cancelled(scope):
         raise LookupError
 
 
+def raising(error):
+    async def end(_scope):
+        raise error
+
+    return end
+
+
+def raising_group(*errors):
+    return raising(BaseExceptionGroup("outer", [BaseExceptionGroup("inner", errors)]))
+
+
 ENDS = pytest.mark.parametrize(
     ("end", "expected"),
     [
@@ -42,6 +53,20 @@ ENDS = pytest.mark.parametrize(
         (cancel_as_the_last_step, MemberLeft),
         (cancel_a_nursery, MemberLeft),
         pytest.param(raise_while_cancelled, MemberFailed, marks=pytest.mark.long),
+        pytest.param(raising(SystemExit()), MemberLeft, marks=pytest.mark.long),
+        (raising(SystemExit(0)), MemberLeft),
+        pytest.param(
+            raising_group(SystemExit(0), SystemExit()), MemberLeft, marks=pytest.mark.long
+        ),
+        *(
+            pytest.param(end, MemberFailed, marks=pytest.mark.long)
+            for end in (
+                raising(SystemExit(3)),
+                raising(SystemExit("")),
+                raising_group(SystemExit(0), SystemExit(3)),
+                raising_group(SystemExit(0), LookupError()),
+            )
+        ),
     ],
 )
 
@@ -53,7 +78,7 @@ async def watch_the_end(a, block, end):
                 async with block:
                     await a.wait_member("b")
                     await end(scope)
-        except* LookupError:
+        except* (LookupError, SystemExit):
             pass
         async for event in events:
             if isinstance(event, MemberLeft | MemberFailed):

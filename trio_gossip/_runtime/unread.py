@@ -66,10 +66,10 @@ class UnreadMessages:
         self._has_subscribed = True
         return self._take_kept()
 
-    def end(self) -> None:
-        """Drop the kept messages, because the cluster has stopped."""
+    def drop_kept(self) -> None:
+        """Drop the kept messages, because the startup period or the member has ended."""
         for message in self._take_kept():
-            self._drop(message, "the member has stopped before the program subscribed")
+            self._drop(message, "the program has not subscribed in time")
 
     def _fits(self, message: MessageReceived) -> bool:
         if len(self._kept) >= EARLY_MESSAGES_MAX:
@@ -86,8 +86,7 @@ class UnreadMessages:
 
     async def _drop_after_startup(self) -> None:
         await self._startup.wait_started()
-        for message in self._take_kept():
-            self._drop(message, "the program has not subscribed in time")
+        self.drop_kept()
 
     def _take_kept(self) -> list[MessageReceived]:
         kept = self._kept

@@ -1,0 +1,203 @@
+"""Messages without a subscription: early reliable ones are kept, and each dropped one shows."""
+
+import asyncio
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+from trio_gossip import Lagged, MemberJoined, MessageReceived, open_member, start_member
+from trio_gossip._api.cluster import observe_events
+from trio_gossip._runtime import unread
+from trio_gossip._runtime.rpc.server import STARTUP_SECONDS
+
+HERE = "127.0.0.1:0"
+
+
+@asynccontextmanager
+async def starting_pair(network, **options):
+    """Yield a sender, and a member whose program has only just got it."""
+    async with (
+        network.clusters("a", **options) as (a,),
+        open_member("b", join=[a.local.address], **options) as b,
+    ):
+        await a.wait_member("b")
+        yield a, b
+
+
+async def send(sender, *payloads):
+    for payload in payloads:
+        await sender.send_reliable("b", payload)
+
+
+async def read(events):
+    """Return the buffered payloads and gaps."""
+    found = []
+    with trio.move_on_after(0.1):
+        async for event in events:
+            if isinstance(event, MessageReceived):
+                found.append(event.payload)
+            elif isinstance(event, Lagged):
+                found.append(event)
+    return found
+
+
+def story(network):
+    lines = [line.split(maxsplit=2) for line in network.trace.lines()]
+    return [text for _, kind, text in lines if kind == "message" or "MessageReceived" in text]
+
+
+@pytest.mark.parametrize("wire", ["native", "memberlist"])
+async def test_only_the_first_subscription_gets_the_early_messages(gossip_network, wire):
+    async with starting_pair(gossip_network, wire=wire) as (a, b):
+        await send(a, b"1", b"2")
+        await trio.sleep(STARTUP_SECONDS / 2)
+        with b.events() as first, b.events() as second:
+            await send(a, b"3")
+            await trio.sleep(STARTUP_SECONDS)
+            assert await read(first) == [b"1", b"2", b"3"]
+            assert await read(second) == [b"3"]
+    assert b.statistics().messages_unread == 0
+
+
+async def test_early_messages_neither_use_nor_raise_a_small_limit(gossip_network):
+    async with starting_pair(gossip_network) as (a, b):
+        await send(a, b"1", b"2", b"3")
+        with b.events(limit=1) as events:
+            await send(a, b"4")
+            assert await read(events) == [b"1", b"2", b"3", b"4"]
+            await send(a, b"5")
+            a.send("b", b"6")
+            await trio.sleep(1)
+            assert await read(events) == [b"5", Lagged(1)]
+
+
+async def test_the_library_neither_takes_nor_hides_an_early_message(gossip_network):
+    async with starting_pair(gossip_network) as (a, b):
+        with observe_events(b) as observed:
+            await send(a, b"1")
+            await b.wait_member("a")
+            assert await read(b.events()) == [b"1"]
+            assert await read(observed) == [b"1"]
+
+
+async def test_a_start_of_any_length_keeps_its_messages_and_then_drops_them(gossip_network):
+    async with gossip_network.clusters("a", "b") as (a, b):
+        with b._driver.rpc_server.starting():
+            await send(a, b"1")
+            await trio.sleep(10 * STARTUP_SECONDS)
+        await trio.sleep(STARTUP_SECONDS - 0.1)
+        assert b.statistics().messages_unread == 0
+        await trio.sleep(0.2)
+        assert b.statistics().messages_unread == 1
+        await send(a, b"2")
+        assert await read(b.events()) == []
+    assert b.statistics().messages_unread == 2
+    assert story(gossip_network) == [
+        "b keeps a message from a for its first subscription",
+        "b drops a message from a: the program has not subscribed in time",
+        "b drops a message from a: the program has no subscription",
+    ]
+
+
+@pytest.mark.parametrize(("limit", "value"), [("EARLY_MESSAGES_MAX", 2), ("EARLY_BYTES_MAX", 6)])
+async def test_a_message_that_does_not_fit_is_counted(gossip_network, monkeypatch, limit, value):
+    monkeypatch.setattr(unread, limit, value)
+    async with starting_pair(gossip_network) as (a, b):
+        await send(a, b"one", b"two", b"3")
+        assert b.statistics().messages_unread == 1
+        assert await read(b.events()) == [b"one", b"two"]
+
+
+async def test_datagrams_and_broadcasts_are_not_kept(gossip_network):
+    async with starting_pair(gossip_network) as (a, b):
+        a.send("b", b"1")
+        a.broadcast(b"2")
+        await trio.sleep(STARTUP_SECONDS / 2)
+        assert await read(b.events()) == []
+        assert b.statistics().messages_unread == 2
+
+
+async def test_nothing_is_kept_once_the_program_has_subscribed(gossip_network):
+    async with starting_pair(gossip_network) as (a, b):
+        b.events().close()
+        await send(a, b"1")
+        assert await read(b.events()) == []
+        assert b.statistics().messages_unread == 1
+
+
+async def test_a_member_that_stops_counts_its_kept_messages(gossip_network):
+    async with starting_pair(gossip_network) as (a, b):
+        await send(a, b"1")
+    assert b.statistics().messages_unread == 1
+
+
+async def test_a_member_that_ends_without_a_drain_counts_its_kept_messages(gossip_network):
+    async with starting_pair(gossip_network) as (a, b):
+        await send(a, b"1")
+        await gossip_network.crash("b")
+        assert b.statistics().messages_unread == 1
+
+
+async def test_the_story_calls_only_a_delivered_message_received(gossip_network):
+    async with starting_pair(gossip_network) as (a, b):
+        await send(a, b"1")
+        with b.events(limit=1):
+            await send(a, b"2")
+            a.send("b", b"3")
+            await trio.sleep(1)
+    assert b.statistics().messages_unread == 0
+    assert story(gossip_network) == [
+        "b keeps a message from a for its first subscription",
+        "b MessageReceived sender=a stream b'1'",
+        "b MessageReceived sender=a stream b'2'",
+        "b drops a message from a: a subscription is full",
+    ]
+
+
+async def receive_in_loop(options):
+    async with open_member("b", HERE, **options) as member:
+        async for event in member.events():
+            if isinstance(event, MessageReceived):
+                return event.payload
+    return None
+
+
+def receive_in_thread(options):
+    with start_member("b", HERE, **options) as member, member.events() as events:
+        return next(event.payload for event in events if isinstance(event, MessageReceived))
+
+
+RECEIVERS = {
+    "trio": lambda options: trio.run(receive_in_loop, options),
+    "asyncio": lambda options: asyncio.run(receive_in_loop(options)),
+    "threads": receive_in_thread,
+}
+
+
+@pytest.mark.long
+@pytest.mark.sockets
+@pytest.mark.parametrize("kind", RECEIVERS)
+async def test_a_greeting_reaches_a_newcomer_that_first_fetches_shared_keys(kind, tmp_path):
+    async def greet(events):
+        async for event in events:
+            if isinstance(event, MemberJoined):
+                await send(a, b"hello")
+                return
+
+    async with open_member("a", HERE) as a, trio.open_nursery() as nursery:
+        a.shared.set("flag", b"on")
+        nursery.start_soon(greet, a.events())
+        options = {"join": [a.local.address], "snapshot": tmp_path / "snapshot", "http": HERE}
+        with trio.fail_after(60):
+            payload = await trio.to_thread.run_sync(
+                RECEIVERS[kind], options, abandon_on_cancel=True
+            )
+    assert payload == b"hello"
+
+
+async def test_a_subscription_of_the_library_does_not_hide_a_drop(gossip_network):
+    async with gossip_network.clusters("a", "b") as (a, b):
+        with observe_events(b):
+            await send(a, b"1")
+        assert b.statistics().messages_unread == 1
