@@ -64,6 +64,14 @@ def test_a_late_icmp_error_still_ends_the_wait():
     assert reject(bench, 1.5) == {"a", "b"}
 
 
+def test_the_last_lifeline_to_close_ends_the_wait_before_the_next_probe():
+    bench = after_lifelines_end(ring_interval=None, scan_interval=10.0)
+    inbound, _ = accept_stream(bench, LineOpen("a", "me"))
+    assert not reject(bench, 0.5)
+    bench.do("exchange_failed", inbound, DialFailure.ENDED)
+    assert reject(bench, 1.3) == {"a", "b"}
+
+
 @pytest.mark.parametrize("reset", ["a", "ab"])
 def test_a_firewall_that_resets_lifelines_is_not_taken_for_crashes(reset):
     assert not reject(after_lifelines_end(reset=reset), 5)
@@ -168,6 +176,14 @@ def test_without_signs_of_a_crash_a_stall_still_worsens_the_health_score(peers, 
     reject(bench, 2, tcp=rejected, udp=rejected)
     stall(bench)
     reject(bench, 2, tcp=rejected, udp=rejected)
+    assert bench.engine.health_score == 1
+
+
+def test_a_stall_still_counts_while_some_peer_is_not_suspected():
+    bench = after_lifelines_end(peers="abc", ring_interval=None, scan_interval=10.0)
+    reject(bench, 0.15, tcp="abc", udp="")
+    stall(bench)
+    reject(bench, 1, tcp="abc", udp="")
     assert bench.engine.health_score == 1
 
 
