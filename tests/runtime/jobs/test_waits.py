@@ -161,7 +161,7 @@ async def test_a_job_whose_record_awaits_acknowledgement_keeps_its_place_and_nev
     add_jobs(alone, 8, work)
     await trio.sleep(MOMENT)
     await trio.sleep(alone.jobs()[0].next_due - gossip_network.date.timestamp() - 0.01)
-    with patch.object(jobs_of(alone).board.quorum, "acknowledged", return_value=[]):
+    with patch.object(jobs_of(alone).board.peer_counts, "acknowledged", return_value=[]):
         await trio.sleep(0.06)
         assert len(announced()) == PLACES
         await trio.sleep(0.1)
