@@ -104,7 +104,7 @@ async def test_a_job_that_waits_for_a_peer_gives_way_and_then_runs_first(gossip_
 
     add_jobs(gossip_network, three[:1], 10, work)
     await gossip_network.run_for(LEAD - 0.1)
-    with mock.patch.object(board_of(three[0]).quorum, "acknowledged", return_value=[]):
+    with mock.patch.object(board_of(three[0]).peer_counts, "acknowledged", return_value=[]):
         await gossip_network.run_for(1)
         assert announced(three[0]) == 2
         await gossip_network.run_for(KEEP_SECONDS)
@@ -121,7 +121,7 @@ async def test_a_job_that_waits_for_a_peer_gives_way_and_then_runs_first(gossip_
 async def test_removed_jobs_leave_their_places(gossip_network, three):
     handles = add_jobs(gossip_network, three[:1], 10)
     await gossip_network.run_for(LEAD - 0.1)
-    with mock.patch.object(board_of(three[0]).quorum, "acknowledged", return_value=[]):
+    with mock.patch.object(board_of(three[0]).peer_counts, "acknowledged", return_value=[]):
         await gossip_network.run_for(1)
         for handle in handles:
             handle.remove()
