@@ -46,6 +46,12 @@ class Host(Protocol):
         """Start an engine command, and ignore its result."""
         ...
 
+    def start_command(
+        self, call: Callable[..., list[Output]], *args: Any, on_success: Callable[[], None]
+    ) -> None:
+        """Start an engine command. ``on_success`` runs within a turn, so it must not take one."""
+        ...
+
     async def command(self, call: Callable[..., list[Output]], *args: Any) -> object:
         """Run an engine command to completion."""
         ...

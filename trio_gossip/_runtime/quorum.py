@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import random
 from contextlib import suppress
+from functools import partial
+from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
 import trio
 
-from trio_gossip._model.addresses import Address
-from trio_gossip._model.errors import LocalProtocolError, PeerUnreachableError
+from trio_gossip._model.addresses import Address, is_ip
+from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.seeds import parse_seed
 from trio_gossip._runtime.exposure import is_loopback
 from trio_gossip._runtime.host import Feature
@@ -17,7 +19,7 @@ from trio_gossip._runtime.lookups import is_temporary, resolve
 from trio_gossip._runtime.readiness import NO_QUORUM, Hold
 from trio_gossip._util.logs import get_logger
 from trio_gossip.engine.outputs import Remark
-from trio_gossip.services._quorum.lease import Lease, LeasePhase, shortest_silence
+from trio_gossip.services._quorum.lease import Lease, LeasePhase, ack_timeout, shortest_silence
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -28,6 +30,10 @@ if TYPE_CHECKING:
     from trio_gossip._runtime.readiness import Readiness
 
 logger = get_logger("trio_gossip.quorum")
+
+
+def _is_link_local(host: str) -> bool:
+    return is_ip(host) and ip_address(host).is_link_local
 
 
 class Quorum(Feature):
@@ -48,7 +54,9 @@ class Quorum(Feature):
         config = host.config
         rng = random.Random(config.seed)  # the engine's generator is used within its turns only
         silence = shortest_silence(config)
-        self._lease = Lease(config.quorum, silence, self._is_own, rng, trio.current_time())
+        now = trio.current_time()
+        self._lease = Lease(config.quorum, silence, self._is_own, rng, now, is_spare=self._is_spare)
+        self._ack_timeout = ack_timeout(config)
         self._is_own_by_host: dict[str, bool] = {}
         """A cache, because asking the system takes a socket. It is cleared with the peers."""
         self._peers_version = -1
@@ -90,7 +98,7 @@ class Quorum(Feature):
         for entry in steps.lookups:
             host.nursery.start_soon(self._look_up, entry)
         for peer in steps.pings:
-            host.nursery.start_soon(self._ping, peer)
+            self._ping(peer)
         if steps.lost:
             text = (
                 "no other host responds, and this one is the referee: their members count as failed"
@@ -120,12 +128,33 @@ class Quorum(Feature):
             self._is_own_by_host[address] = address == own.host or is_listened_on or is_own_name
         return self._is_own_by_host[address]
 
-    async def _ping(self, peer: Member) -> None:
-        sent_at = trio.current_time()
-        with suppress(LocalProtocolError, PeerUnreachableError):  # it has gone, or is silent
-            await self._host.command(self._host.engine.ping, peer.name)
-            self._lease.acked(peer, sent_at)
-            self._sleep.cancel()
+    def _is_spare(self, address: str) -> bool:
+        """Return whether an IP address may be that of an unused interface of this host."""
+        if is_loopback(Address(address, 0)):
+            return False  # among members that run on loopback, it stands for another host
+        locator = self._host.transport.locator
+        if locator is not None and locator.is_local(address):
+            return True
+        # Among members that run on link-local addresses, such an address may be a peer's.
+        own = self._host.engine.local.address
+        return _is_link_local(address) and not _is_link_local(own.host)
+
+    def _ping(self, peer: Member) -> None:
+        """Ping a peer without a task. Beside threads that compute, each task switch is slow."""
+        host = self._host
+        acked = partial(self._acked, peer, trio.current_time())
+        with suppress(LocalProtocolError):  # the peer has gone
+            host.start_command(host.engine.ping, peer.name, self._ack_timeout, on_success=acked)
+
+    def _acked(self, peer: Member, sent_at: float) -> None:
+        """Count an ack at once, because the lease may end before the next step."""
+        now = trio.current_time()
+        if now > sent_at + self._ack_timeout:
+            return  # the ping's own timeout stands still while this process stalls
+        self._lease.acked(peer, sent_at)
+        self._lease.extend(now)
+        self._readiness.lease_ends_at = self._lease.ends_at
+        self._sleep.cancel()
 
     async def _look_up(self, entry: str) -> None:
         addresses: set[str] | None = None

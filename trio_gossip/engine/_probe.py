@@ -262,8 +262,8 @@ class ProbeTable:
         """Return the number of sequence numbers that await an ack."""
         return len(self._numbers)
 
-    def time(self, member: Member, token: Token) -> None:
-        """Ping a member once for the application; complete with the round-trip time or an error."""
+    def time(self, member: Member, token: Token, timeout: float) -> None:
+        """Ping a member once; complete with the round-trip time or an error."""
         context = self.context
         probe = SimpleProbe(self, member.name, member.address)
 
@@ -271,7 +271,7 @@ class ProbeTable:
             if has_answered:
                 context.outbox.complete(token, context.now - probe.began)
             else:
-                text = f"{member.name} did not answer within {context.config.probe_timeout} s"
+                text = f"{member.name} did not answer within {timeout} s"
                 context.outbox.complete(token, error=PeerUnreachableError(text))
 
         if probe.number() is None:
@@ -279,7 +279,7 @@ class ProbeTable:
                 token, error=PeerUnreachableError("too many pings are awaiting an ack")
             )
         else:
-            probe.start(done, context.config.probe_timeout, 1)
+            probe.start(done, timeout, 1)
 
     def look_for(self, member: Member, token: Token) -> None:
         """Probe a member that need not be in the table; complete with whether it responded."""

@@ -140,7 +140,7 @@ async def test_a_member_is_ready_when_it_has_opened_beside_its_referee(gossip_ne
     assert was_ready == [True]
 
 
-async def test_an_outage_of_dns_stops_nobody_but_a_name_that_is_gone_does(gossip_network):
+async def test_an_outage_of_dns_stops_nobody_even_if_the_name_seems_gone(gossip_network):
     gossip_network.set_name("referee", HOSTS[0])
     async with site(gossip_network, (1, 1), ["referee"]) as members:
         with gossip_network.unresolvable("referee", temporary=True):
@@ -148,8 +148,7 @@ async def test_an_outage_of_dns_stops_nobody_but_a_name_that_is_gone_does(gossip
             assert members["b0"].is_ready
         with gossip_network.unresolvable("referee"):
             await gossip_network.run_for(35)
-            assert not any(member.is_ready for member in members.values())
-        await members["b0"].wait_ready()
+            assert all(member.is_ready for member in members.values())
 
 
 async def test_a_name_of_the_own_host_may_resolve_to_loopback(gossip_network):

@@ -53,9 +53,8 @@ def test_each_entry_without_a_machine_keeps_a_vote_that_nobody_casts():
     assert len(looked_up(a=[], b=[], c=None, d=["10.0.0.2", "10.0.0.3"]).machines) == 4
 
 
-def test_an_address_outlasts_an_outage_of_dns_but_not_a_denial():
+@pytest.mark.parametrize("answer", [None, []])
+def test_an_address_outlasts_an_outage_of_dns_however_it_is_reported(answer):
     hosts = looked_up(web=["10.0.0.2"])
-    hosts.end_lookup("web", None, 1.0)
+    hosts.end_lookup("web", answer, 1.0)
     assert hosts.machines[0].addresses == {"10.0.0.2"}
-    hosts.end_lookup("web", [], 2.0)
-    assert hosts.machines[0].resolution is Resolution.NO_MACHINE

@@ -47,6 +47,11 @@ RESTORING_SHARE: Final = 0.5
 The other side needs it to learn that this member is alive. Until then its flushes leave it out.
 """
 
+ACK_SECONDS: Final = 1.5
+"""Seconds within which an ack counts for the lease, unless ``probe_timeout`` is longer. Over a
+slower link, a member that was declared failed cannot be revived, so it must not serve.
+"""
+
 RETRY_PINGS_MAX: Final = 3
 """Maximum number of members of a silent host that are pinged at once. Each retry draws anew."""
 
@@ -62,6 +67,11 @@ def shortest_silence(config: Config) -> float:
     if config.detector == "memberlist":
         return config.suspicion_mult * config.probe_interval
     return config.floor_silent
+
+
+def ack_timeout(config: Config) -> float:
+    """Return the seconds after a ping within which its ack counts."""
+    return max(ACK_SECONDS, config.probe_timeout)
 
 
 class LeasePhase(Enum):
@@ -81,7 +91,7 @@ class Steps:
 
     Attributes:
         lookups: The entries to look up. Pass each result to :meth:`Lease.looked_up`.
-        pings: The members to ping. Pass each ack to :meth:`Lease.acked`.
+        pings: The members to ping. Pass each ack within :func:`ack_timeout` to :meth:`Lease.acked`.
         witnesses: None, unless the lease has just been granted. The member must then fetch the
             data of these peers before it serves.
         lost: The members to declare failed. Only a referee names any; see :class:`RollCall`.
@@ -126,6 +136,7 @@ class Lease:
         is_own: Returns whether an IP address is one of this member's host.
         rng: Chooses among the members of a host.
         now: The time of the start.
+        is_spare: Returns whether an IP address may be that of an unused interface of this host.
 
     Attributes:
         seconds: The length of the lease.
@@ -138,12 +149,14 @@ class Lease:
         is_own: Callable[[str], bool],
         rng: random.Random,
         now: float,
+        *,
+        is_spare: Callable[[str], bool] = lambda _: False,
     ) -> None:
         self.seconds = LEASE_SHARE * silence
         self.phase = LeasePhase.STARTING
         self._is_own = is_own
         self._rng = rng
-        self._hosts = ListedHosts(entries, is_own)
+        self._hosts = ListedHosts(entries, is_own, is_spare)
         self._contacts = {machine: _Contact() for machine in self._hosts.machines}
         self._peers: Sequence[Member] = ()
         self._started_at = now
@@ -161,7 +174,7 @@ class Lease:
     # -- inputs ---------------------------------------------------------------------------
 
     def looked_up(self, entry: str, addresses: Collection[str] | None, now: float) -> None:
-        """Record the IP addresses of an entry, or None if the lookup had no answer."""
+        """Record the IP addresses of an entry. A denial has none, and None means no answer."""
         self._hosts.end_lookup(entry, addresses, now)
         # An ack counts for the machine that has sent it, and not for an entry that has moved on.
         self._contacts = {
@@ -197,6 +210,11 @@ class Lease:
         return host in machine.addresses or (machine.is_own and self._is_own(host))
 
     # -- decisions ------------------------------------------------------------------------
+
+    def extend(self, now: float) -> None:
+        """Apply the acks to a running lease. Only :meth:`advance` brings an ended one back."""
+        if now < self.ends_at:
+            self._count_votes(now)
 
     def advance(self, now: float) -> Steps:
         """Update the phase, and return what is due."""
