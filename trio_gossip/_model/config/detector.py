@@ -89,8 +89,8 @@ class DetectorConfig:
     probe_timeout: float = 0.5
     """Seconds to wait for a direct ack before probing indirectly. Set it to a high percentile of
     the round-trip time. This is for ``detector="memberlist"`` only; otherwise see ``rto_floor``.
-    With both detectors, it is also the timeout of ``Cluster.ping``, of the pings of ``quorum``, and
-    of those that check whether a name is still in use.
+    With both detectors, it is also the timeout of ``Cluster.ping``, and of the pings that check
+    whether a name is still in use. The pings of ``quorum`` wait this long, but at least 1.5 s.
     """
     indirect_probes: int = 3
     """Number of intermediaries for an indirect probe (k in SWIM). More of them tolerate more packet

@@ -1,0 +1,88 @@
+"""Hosts that are listed by name: outages of DNS, deleted names, and second interfaces."""
+
+from contextlib import ExitStack
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from tests.runtime.feature_host import FeatureHost
+from tests.runtime.quorum.test_quorum import HOSTS, LEASE, site
+from trio_gossip import Address
+from trio_gossip._runtime.quorum import Quorum
+
+NAMES = ["web-1", "web-2", "web-3"]
+BRIDGE = "172.17.0.1"
+LINK_LOCAL = ["fe80::1", "fe80::2", "169.254.0.9"]
+
+
+@pytest.fixture
+def network(gossip_network):
+    for position, name in enumerate(NAMES):
+        # After an outage, the names thus return one by one.
+        gossip_network.set_name(name, HOSTS[position], delay=0.1 * position)
+    return gossip_network
+
+
+@pytest.mark.long
+async def test_neither_an_outage_of_dns_nor_its_end_changes_a_vote(network, caplog):
+    async with site(network, (1, 1, 1), NAMES):
+        await network.run_for(LEASE)
+        caplog.clear()
+        with ExitStack() as outage:
+            for name in NAMES:
+                outage.enter_context(network.unresolvable(name))
+            await network.run_for(40)
+        await network.run_for(5)
+        assert "quorum" not in caplog.text
+
+
+@pytest.mark.long
+async def test_a_deleted_name_loses_its_vote_although_its_address_responds(network):
+    async with site(network, (1, 1, 1), NAMES) as members:
+        network.set_name("web-3")
+        await network.run_for(31)
+        network.partition(HOSTS[:1], HOSTS[1:])
+        await network.run_for(LEASE)
+        assert not any(member.is_ready for member in members.values())
+
+
+@pytest.mark.long
+async def test_a_second_host_with_the_referees_answer_stops_in_a_partition(network):
+    async with site(network, (1, 1), ["web-1"]) as members:
+        network.set_name("web-1", HOSTS[0], "169.254.0.9")
+        network.partition(HOSTS[:1], HOSTS[1:2])
+        for _ in range(12):
+            await network.run_for(LEASE)
+            assert (members["a0"].is_ready, members["b0"].is_ready) == (True, False)
+
+
+@pytest.mark.parametrize(
+    ("listened_on", "answer", "is_referee"),
+    [
+        (["10.0.0.1"], ["10.0.0.1", BRIDGE, *LINK_LOCAL], True),
+        (["10.0.0.1", BRIDGE], ["10.0.0.1", BRIDGE, *LINK_LOCAL], True),
+        (["10.0.0.2"], ["10.0.0.1", BRIDGE, *LINK_LOCAL], False),
+        (["10.0.0.2", BRIDGE], ["10.0.0.1", BRIDGE, *LINK_LOCAL], False),
+        (["fd00::2", BRIDGE], ["fd00::1", BRIDGE, *LINK_LOCAL], False),
+        (["10.0.0.2"], [BRIDGE, *LINK_LOCAL], False),
+        (["169.254.0.2"], ["169.254.0.2", BRIDGE], True),
+        (["169.254.0.2"], ["169.254.0.1", "169.254.0.2"], False),
+        (["127.0.0.2"], ["127.0.0.1", "127.0.0.2"], False),
+    ],
+)
+async def test_a_name_with_many_addresses_makes_only_its_own_host_the_referee(
+    nursery, autojump_clock, listened_on, answer, is_referee
+):
+    async def resolve(address):
+        return [Address(host, address.port) for host in answer]
+
+    local = {*listened_on, BRIDGE, "127.0.0.1"}
+    me = FeatureHost(nursery, listened_on[0], quorum=["web-1"])
+    me.transport.resolve = resolve
+    me.transport.locator = SimpleNamespace(
+        is_own=listened_on.__contains__, is_local=local.__contains__
+    )
+    nursery.start_soon(Quorum(me, me.readiness, lambda witnesses: None).run)
+    await trio.sleep(2 * LEASE)
+    assert me.readiness.is_ready == is_referee
