@@ -17,6 +17,7 @@ from trio_gossip._model.members import MemberState, name_error
 from trio_gossip._runtime.exceptions import raise_unwrapped
 from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip.services._finding.silence import describe_silence
+from trio_gossip.services._quorum.mismatches import describe_mismatches
 from trio_gossip.services._state.lineage import list_keys
 
 if TYPE_CHECKING:
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
     from trio_gossip._runtime.join import Joiner
     from trio_gossip._runtime.quorum import Quorum
     from trio_gossip._runtime.rpc.server import Question
+    from trio_gossip.services._quorum.mismatches import Mismatch
     from trio_gossip.services._rpc.figures import CallFigures
     from trio_gossip.services._rpc.tally import CallTotals
 
@@ -167,8 +169,8 @@ class DiagnosticsMixin:
         Returns:
             A pair of ``"no quorum"``, ``"refused"``, ``"cut off"``, ``"hard to reach"``,
             ``"not saving"``, ``"refusing"``, ``"alone"``, ``"skipping"``, ``"wrong clock"``,
-            ``"no room"``, ``"overloaded"``, ``"silent host"`` or ``"slow"``, and a sentence of
-            advice. See :ref:`kinds-of-trouble`.
+            ``"no room"``, ``"overloaded"``, ``"silent host"``, ``"slow"`` or ``"wrong quorum"``,
+            and a sentence of advice. See :ref:`kinds-of-trouble`.
         """
         for kind, advice in self._troubles().items():
             if advice:
@@ -225,7 +227,15 @@ class DiagnosticsMixin:
             "overloaded": driver.expiring.describe_overload(),
             "silent host": self._describe_silent_hosts(),
             "slow": slow,
+            "wrong quorum": describe_mismatches(self._quorum_mismatches()),
         }
+
+    def _quorum_mismatches(self) -> dict[Mismatch, list[str]]:
+        """Return the peers and the entries that undo the protection of the setting ``quorum``."""
+        self._driver.own_thread.check()
+        if self._driver.engine.is_leaving:
+            return {}  # it no longer follows its peers
+        return self._driver.quorum_survey.mismatches
 
     def _watched_quorum(self) -> Quorum | None:
         """Return the quorum, unless there is none or the silence of its hosts is no fault."""

@@ -38,6 +38,8 @@ PRESENCE_SERVICE: Final = 15
 HINTS_SERVICE: Final = 16
 EXPIRING_SERVICE: Final = 17
 """Opens a connection that carries the sender's expiring keys."""
+QUORUM_SERVICE: Final = 18
+"""Compares the setting ``quorum`` between members."""
 
 PRESENCE_CAPABILITY: Final = 0x10
 TOPICS_CAPABILITY: Final = 0x20
@@ -65,11 +67,14 @@ LARGE_VALUES_CAPABILITY: Final = OWNER_CALLS_CAPABILITY
 """Values of more than 64 KiB in expiring maps. The two features share a release, and so a bit."""
 RELEASE_0_9_CAPABILITY: Final = 0x20000
 """Only tells the version: 0.9 has no feature that a peer must know of before it sends."""
+QUORUM_CAPABILITY: Final = 0x40000
+"""Telling its setting ``quorum`` on request. A member announces it even without the setting."""
 
 FEATURES_SHIFT: Final = 8
 """Number of the capability bit that is the lowest bit of ``Member.features``."""
 
 RELEASES: Final = (
+    ("0.10", QUORUM_CAPABILITY),
     ("0.9", RELEASE_0_9_CAPABILITY),
     ("0.8", OWNER_CALLS_CAPABILITY),
     ("0.7", EXPIRING_CAPABILITY),

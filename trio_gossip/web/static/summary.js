@@ -3,7 +3,7 @@
 const NAMES_LISTED = 5;
 const CARD_TITLES = { members: "Members", calls: "Calls", jobs: "Jobs", data: "Data" };
 const DATA_TROUBLES = ["no room", "overloaded", "skipping", "wrong clock"];
-const TROUBLE_VERBS = { "no room": "has", "wrong clock": "has a", "silent host": "reports a" };
+const TROUBLE_VERBS = { "no room": "has", "wrong clock": "has a", "silent host": "reports a", "wrong quorum": "reports a" };
 const TRAFFIC = {
   encrypted: ["alive", "All traffic between this member and others is encrypted."],
   "partly encrypted": ["suspect", "This member has keys or TLS, but sends or accepts some plain traffic."],
