@@ -133,7 +133,7 @@ class Probe(ABC):
         budget = min(max(int(1000 * seconds), 0), BUDGET_MS_MAX)
         asked: list[str] = []
         for entry in intermediaries:
-            sequence = self._probes.draw(self)
+            sequence = self._probes.draw(self, self._reserved)
             if sequence is None:
                 break
             intermediary = entry.member

@@ -11,7 +11,7 @@ two cases:
 In both cases the member itself is pinged, at a limited rate. Either it refutes the attached
 accusation with a first-hand claim, or it acks, and then the second-hand claim is accepted. So
 nothing is gossiped about the dead half of a cluster, and a member that wakes up with a stale table
-cannot resurrect dead members.
+cannot resurrect dead members. With the setting ``quorum``, a relayed ack counts too.
 
 The search for lost members (``_anti_entropy/rejoin.py``) could cover these members too, but it runs
 a push/pull with each member that responds. A cluster of 30 would heal equally fast, with fifteen
@@ -276,6 +276,20 @@ class RevivalCheck:
         if probe.claim is not None and probe.tries == BY_STREAM and name in self._short_lived:
             probe.dial(claimed_member(probe.claim), TRIES * RETRY_SECONDS)
         probe.ping(probe.held)
+        if probe.claim is not None and context.config.quorum:
+            self._ping_indirect(probe, claimed_member(probe.claim))
+
+    def _ping_indirect(self, probe: _RevivalProbe, member: Member) -> None:
+        """Probe through others: a member that they reach may serve, so ``flush`` must know it."""
+        context = self._context
+        # Neighbours come last, because a cut link between two hosts stops their pings too.
+        neighbours = [
+            entry.member.name
+            for entry in context.table
+            if not context.is_remote(entry.member.address)
+        ]
+        intermediaries = context.peers(context.config.helpers, besides=member, after=neighbours)
+        probe.ping_indirect(intermediaries, TRIES * RETRY_SECONDS, piggyback=False)
 
     def _answered(self, probe: _RevivalProbe) -> None:
         """Handle an ack, which proves that the member is alive whatever its source address.
