@@ -38,6 +38,9 @@ class ScriptedEngine:
     def member(self, name):
         return self.peers.get(name)
 
+    def set_lease(self, *, is_held):
+        """Withhold nothing, since no failure is gossiped."""
+
     def add_capability(self, capability):
         """Tell nobody, since the peers are scripted."""
 

@@ -10,17 +10,18 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip._model.failures import RefusalReason
-from trio_gossip._model.members import EXCHANGE_MODES, Member
+from trio_gossip._model.members import EXCHANGE_MODES, Member, MemberState
 from trio_gossip._model.refusals import OTHER_CLUSTER
 from trio_gossip.codec._native.fields import are_other_clusters
 from trio_gossip.codec.messages import Record, SyncOpen
 from trio_gossip.engine._anti_entropy.tables import TableReader, TableSender
 from trio_gossip.engine._claims.admission import highest_protocol
-from trio_gossip.engine.membership._records import STATE_BY_NUMBER, claim_of
+from trio_gossip.engine.membership._records import STATE_BY_NUMBER, claim_of, with_state
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from trio_gossip._model.addresses import Address
     from trio_gossip.engine._anti_entropy.merge import Merge
     from trio_gossip.engine._anti_entropy.summaries import AntiEntropy
     from trio_gossip.engine._claims.admission import Admission
@@ -71,7 +72,13 @@ class SessionHost:
         self._pushed = 0
 
     def table_sender(
-        self, joining: bool, mode: int, *, answer: bool, peer: str | None = None
+        self,
+        joining: bool,
+        mode: int,
+        *,
+        answer: bool,
+        peer: str | None = None,
+        dialled: Address | None = None,
     ) -> TableSender:
         """Return a sender for a snapshot of the records that ``mode`` requires.
 
@@ -80,7 +87,8 @@ class SessionHost:
         too: the peer may have restarted, and would then have no other member in common with us.
 
         ``answer`` is true on the side that accepted the stream. ``mode`` is the opener's: it pulls
-        the table of the side that answers, or pushes its own changes.
+        the table of the side that answers, or pushes its own changes. ``dialled`` is the address
+        that the opener has called; it identifies a seed, whose name is unknown.
         """
         context = self._context
         local = context.me.member
@@ -95,11 +103,21 @@ class SessionHost:
             end = (tombstone.address, tombstone.state, tombstone.incarnation, b"", local.versions)
             members.append(Member(peer, *end))
         opening = SyncOpen(local.name, local.address, joining, mode, len(members))
-        shown = list(map(self.merge.shown, members))
+        shown = [self._shown(member, peer, dialled) for member in members]
         state = self.merge.requests.state()
         return TableSender(
             opening, shown, context.config.sync_chunk_members, context.cluster, state
         )
+
+    def _shown(self, member: Member, peer: str | None, dialled: Address | None) -> Member:
+        """Return a member as the peer gets it: a withheld failure is only a suspicion."""
+        if member.state is not MemberState.FAILED:
+            return self.merge.shown(member)
+        # The accused gets the failure. Its successor would take a suspect for a live namesake.
+        is_recipient = member.name == peer or member.address == dialled
+        if is_recipient or not self._context.withheld.covers(member.name, member.incarnation):
+            return member
+        return with_state(member, MemberState.SUSPECT, member.incarnation)
 
     def _changed(self) -> list[Member]:
         """Return the other members whose records belong in the next push."""

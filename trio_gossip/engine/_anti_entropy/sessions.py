@@ -144,7 +144,11 @@ class PushPullInitiator(_PushPullSession):
 
     def opened(self, exchange: Exchange) -> None:
         self._sender = self._host.table_sender(
-            self._joining, self._mode, answer=False, peer=exchange.peer_name
+            self._joining,
+            self._mode,
+            answer=False,
+            peer=exchange.peer_name,
+            dialled=exchange.address,
         )
         self._send_next(exchange)
 

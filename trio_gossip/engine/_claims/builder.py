@@ -1,8 +1,8 @@
 """Conversion of table entries and tombstones into claims, for other members or for the subject.
 
 The results are ordinary claims, to which the receiver applies the usual rules.
-:meth:`ClaimBuilder.current_claim` never reveals a private suspicion, and reports an old failure
-only as a suspicion, so that a healed partition does not make live members fail.
+:meth:`ClaimBuilder.current_claim` never reveals a private suspicion, and reports an old or withheld
+failure only as a suspicion, so that a healed partition does not make live members fail.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class ClaimBuilder:
             stone = context.table.tombstone(name, now=context.now)
             if stone is None:
                 return None
-            return self._gone(name, stone.incarnation, stone.state, recent=False)
+            return self._gone(name, stone.incarnation, stone.state, is_certain=False)
         member = entry.member
         if member.state is MemberState.ALIVE:
             return claim_of(member)
@@ -75,12 +75,13 @@ class ClaimBuilder:
             # Never report a public suspect as alive: the accusation may be at a higher incarnation,
             # for which we have not seen the member's own alive claim.
             return suspicion.accusation(name, context.now)
-        recent = context.now - entry.changed_at <= DEATH_SECONDS
-        return self._gone(name, member.incarnation, member.state, recent=recent)
+        is_recent = context.now - entry.changed_at <= DEATH_SECONDS
+        is_certain = is_recent and not context.withheld.covers(name, member.incarnation)
+        return self._gone(name, member.incarnation, member.state, is_certain=is_certain)
 
     def _gone(
-        self, name: str, incarnation: int, state: MemberState, *, recent: bool
+        self, name: str, incarnation: int, state: MemberState, *, is_certain: bool
     ) -> Suspect | Dead:
-        if recent or state is MemberState.LEFT:
+        if is_certain or state is MemberState.LEFT:
             return dead_claim(name, incarnation, state, self._context.name)
         return Suspect(incarnation, name, self._context.name)

@@ -353,4 +353,32 @@ class Claims:
             accusers = tuple(dict.fromkeys((*grounds.accusers, claim.accuser)))
             grounds = attrs.evolve(grounds, accusers=accusers)
         failed = with_state(entry.member, MemberState.FAILED, claim.incarnation)
-        self._writer.write(failed, reason, claim, grounds)
+        context = self._context
+        if not context.withheld.covers(claim.name, claim.incarnation):
+            self._writer.write(failed, reason, claim, grounds)
+            return
+        context.counters.increment("gossip_withheld")
+        context.queue.membership.discard(claim.name)  # an alive claim, which is now outdated
+        self._writer.write(failed, reason, None, grounds)
+        # No gossip will tell the accused, which has to refute if it is alive.
+        context.outbox.packet(failed.address, failed.name, claim, piggyback=False)
+
+    # -- the lease of the setting ``quorum`` --------------------------------------------
+
+    def begin_lapse(self) -> None:
+        """Withhold all failures, including those that are already queued for gossip."""
+        context = self._context
+        context.withheld.begin_lapse()
+        lane = context.queue.membership
+        for entry in context.table:
+            if entry.member.state is MemberState.FAILED and entry.member.name in lane:
+                context.counters.increment("gossip_withheld")
+                lane.discard(entry.member.name)
+
+    def end_lapse(self) -> None:
+        """Report failures again, except those that rest on silence during the lapse."""
+        context = self._context
+        # A private suspect is shown as alive. It is probed again before anybody accuses it.
+        members = (self.policy.shown(entry.member) for entry in context.table)
+        accused = (MemberState.SUSPECT, MemberState.FAILED)
+        context.withheld.end_lapse(member for member in members if member.state in accused)
