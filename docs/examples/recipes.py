@@ -17,7 +17,7 @@ TOKEN_SECONDS = 3600  # at least as long as a token is valid
 async def revoke(cluster, token_id):
     revoked = cluster.expiring("revoked", ttl=TOKEN_SECONDS)
     revoked.set_json(token_id, True)
-    late = await revoked.flush(timeout=1)
+    late = await revoked.flush(timeout=revocation_timeout(cluster))
     report_late(cluster, late, "revocation")
     check_ready(cluster)  # last, so that even an unready member stops accepting the token
 
@@ -31,6 +31,17 @@ def check_ready(cluster):
     """Raise if the member has the setting quorum, and may lack what others have written."""
     if cluster.config.quorum and not cluster.is_ready:
         raise PeerUnreachableError("this member is not ready: try another one")
+
+
+def revocation_timeout(cluster):
+    """Return the seconds to wait. With a quorum, they outlast the lease of a cut-off member."""
+    config = cluster.config
+    if not config.quorum:
+        return 1
+    # The lease is three quarters of the silence for which a member is declared failed.
+    if config.detector == "memberlist":
+        return config.suspicion_mult * config.probe_interval
+    return config.floor_silent
 
 
 def report_late(cluster, late, what):
@@ -77,7 +88,7 @@ async def log_out(cluster, session_id):
     sessions.delete(session_id)  # first, because this works even if the maps are full
     logouts = open_logouts(cluster, session_id)
     logouts.set_json(session_id, True)
-    late = await logouts.flush(timeout=1)
+    late = await logouts.flush(timeout=revocation_timeout(cluster))
     report_late(cluster, late, "logout")
     check_ready(cluster)  # last, so that even an unready member ends the session
 

@@ -3,7 +3,7 @@
 import os
 
 from flask import Flask
-from recipes import TOKEN_SECONDS, check_ready, is_revoked, report_late
+from recipes import TOKEN_SECONDS, check_ready, is_revoked, report_late, revocation_timeout
 
 from trio_gossip import start_member
 
@@ -25,7 +25,7 @@ def revoke(token_id):
     cluster = get_cluster()
     revoked = cluster.expiring("revoked", ttl=TOKEN_SECONDS)
     revoked.set_json(token_id, True)
-    late = revoked.flush(timeout=1)
+    late = revoked.flush(timeout=revocation_timeout(cluster))
     report_late(cluster, late, "revocation")
     check_ready(cluster)
     return {"revoked": True}
