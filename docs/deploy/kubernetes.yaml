@@ -81,6 +81,11 @@ spec:
             - {name: gossip, containerPort: 7946, protocol: TCP}
             - {name: gossip-udp, containerPort: 7946, protocol: UDP}
             - {name: http, containerPort: 7980, protocol: TCP}
+          startupProbe:  # on a busy node, the liveness probe would kill an agent that is starting
+            httpGet: {path: /livez, port: http}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 60
           readinessProbe:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 10

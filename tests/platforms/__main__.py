@@ -10,7 +10,7 @@ import signal
 import subprocess
 import sys
 
-from tests.platforms import images, machine, on_compose, on_kubernetes
+from tests.platforms import images, machine, on_compose, on_kubernetes, with_quorum
 from tests.platforms.shell import CACHE, ROOT, MissingError, WrongError, say
 
 KUBERNETES = "kubernetes-" + os.environ.get("PLATFORMS_KUBERNETES", "1.34")
@@ -18,6 +18,7 @@ STEPS = {
     "images": (images.build, ["docker", "rootfs"]),
     "compose": (on_compose.play, []),
     "kubernetes": (on_kubernetes.play, [KUBERNETES, "monitoring"]),
+    "quorum": (with_quorum.play, [KUBERNETES]),
 }
 TOOLS = ("apt-get", "dpkg", "git", "ip", "micromamba", "openssl", "perl", "unshare")
 

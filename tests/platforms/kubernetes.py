@@ -1,12 +1,14 @@
 """A Kubernetes cluster of one node. It has no kube-proxy, and enforces no NetworkPolicy."""
 
 import json
+from contextlib import contextmanager
 
 from tests.platforms import images
-from tests.platforms.shell import CACHE, HOST, TOKEN, WORK, say, sh, start, until
+from tests.platforms.shell import CACHE, HOST, TOKEN, WORK, WrongError, say, sh, start, until
 
 REGISTRY = "registry.test"
 PODS = "10.244.0.0/24"
+DNS_TTL = 30
 KERNEL_SETTINGS = {
     "vm/overcommit_memory": 1,
     "vm/panic_on_oom": 0,
@@ -22,12 +24,24 @@ def get(what):
     return json.loads(sh(f"kubectl get -o json {what}"))
 
 
+@contextmanager
+def logs_on_failure():
+    """Print the pods and the ends of their logs if a check in the block fails."""
+    try:
+        yield
+    except WrongError:
+        logs = "kubectl get pods; kubectl logs -l app --prefix --tail=2000 | grep -v 'GET /'"
+        say("note", sh(logs, must=False))
+        raise
+
+
 def start_cluster():
     start_control_plane()
     start_runtime()
     start_kubelet()
-    zone = f"kubernetes cluster.local {{\nkubeconfig {WORK}/kubeconfig default\nttl 30\n}}"
-    (WORK / "Corefile").write_text(f".:53 {{\nbind {HOST}\n{zone}\ncache 30\nloadbalance\n}}\n")
+    zone = f"kubernetes cluster.local {{\nkubeconfig {WORK}/kubeconfig default\nttl {DNS_TTL}\n}}"
+    server = f".:53 {{\nbind {HOST}\n{zone}\ncache {DNS_TTL}\nloadbalance\n}}\n"
+    (WORK / "Corefile").write_text(server)
     start("coredns", f"coredns -conf {WORK}/Corefile")
 
 

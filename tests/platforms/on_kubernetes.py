@@ -14,11 +14,9 @@ from tests.platforms.shell import (
     ROOT,
     TOKEN,
     WORK,
-    WrongError,
     check,
     expect,
     read,
-    say,
     sh,
 )
 
@@ -50,10 +48,10 @@ def workers(address):
     return json.loads(read(f"http://{address}:8000/members"))
 
 
-def settle(claim):
+def settle(claim, *, members=6):
     """Wait for the end of a rollout, and return the workers."""
     sh(f"kubectl rollout status --timeout={2 * PATIENCE}s deployment/web")
-    expect(claim, lambda: [len(workers(each)) for each in pods().values()] == [6] * 3)
+    expect(claim, lambda: [len(workers(each)) for each in pods().values()] == [members] * 3)
     return workers(next(iter(pods().values())))
 
 
@@ -161,12 +159,16 @@ def partition():
     check("no running worker is listed as failed", not failed_since())
 
 
-def web(key):
+def start_web(key):
     set_secret("web", key)
     apply("web/kubernetes.yaml", "my-web")
     kubernetes.imitate_policy(get("networkpolicy web"))
     settle("six workers in three pods see each other")
     sh(f"{COMMAND} shared set kept yes")
+
+
+def web(key):
+    start_web(key)
     prometheus.start_prometheus()
     scraped = "trio_gossip_member_info"
     expect("Prometheus sees all six", lambda: len(prometheus.query(scraped)) == 6)
@@ -185,11 +187,7 @@ def web(key):
 def play():
     kubernetes.start_cluster()
     key = keygen()
-    try:
+    with kubernetes.logs_on_failure():
         web(key)
         sh("kubectl delete deployment web --cascade=foreground; iptables -F FORWARD")
         agents(key)
-    except WrongError:
-        logs = "kubectl get pods; kubectl logs -l app --prefix --tail=200 | grep -v 'GET /'"
-        say("note", sh(logs, must=False))
-        raise

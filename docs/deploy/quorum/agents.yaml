@@ -1,0 +1,30 @@
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: gossip
+spec:
+  template:
+    metadata:
+      annotations:  # the agents also connect to the workers' ports
+        traffic.sidecar.istio.io/excludeOutboundPorts: "7946,17946"
+        config.linkerd.io/skip-outbound-ports: "7946,17946-18457"
+    spec:
+      containers:
+        - name: agent
+          env:
+            - name: TRIO_GOSSIP_QUORUM
+              value: gossip-0.gossip gossip-1.gossip gossip-2.gossip
+            - name: TRIO_GOSSIP_JOIN
+              value: gossip-0.gossip gossip-1.gossip gossip-2.gossip web-members
+            - name: TRIO_GOSSIP_CLUSTER
+              value: shop
+            - name: TRIO_GOSSIP_HTTP_TOKEN
+              valueFrom:
+                secretKeyRef: {name: web, key: http-token}
+          readinessProbe:
+            # Longer than the TTL of DNS, so that a new agent has its vote before the next one stops.
+            initialDelaySeconds: 40
+      volumes:
+        - name: keys
+          secret:
+            secretName: web
