@@ -93,3 +93,35 @@ async def test_a_member_without_the_setting_has_no_series_of_hosts(gossip_networ
 def test_a_member_in_its_own_thread_has_the_series_of_hosts():
     with start_member("a", "127.0.0.1:0", quorum="127.0.0.1", leave_linger=0.0) as a:
         assert silence(a) == {"127.0.0.1": 0}
+
+
+@pytest.mark.parametrize(
+    ("settings", "reason"),
+    [
+        ({}, "no setting"),
+        ({"quorum": "b"}, "another list"),
+        ({"quorum": "a", "floor_silent": 5.0}, "another lease"),
+    ],
+)
+async def test_a_peer_with_other_settings_is_named_until_it_is_corrected(
+    gossip_network, caplog, settings, reason
+):
+    async with gossip_network.cluster("a", quorum="a") as a:
+        seeds = [a.local.address]
+        async with gossip_network.cluster("b", **settings) as b:
+            await b.join(seeds)
+            await gossip_network.run_for(130)
+            kind, advice = a.trouble()
+            assert kind == list(gauge(a, "trouble", "kind"))[-1] == "wrong quorum"
+            assert "on 'b';" in advice
+            assert caplog.messages.count(advice) == 1
+            assert gauge(a, "quorum_mismatch", "name") == {"b": 1}
+            assert gauge(a, "quorum_mismatch", "reason") == {reason: 1}
+            assert kinds(b) == (["wrong quorum"] if settings else [])
+            assert (a.is_ready, b.is_ready) == (True, True)
+            await b.leave()
+            assert not kinds(b)
+        async with gossip_network.cluster("b", quorum="a") as b:
+            await b.join(seeds)
+            await gossip_network.run_for(10)
+            assert (a.trouble(), b.trouble()) == (None, None)

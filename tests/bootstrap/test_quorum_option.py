@@ -82,3 +82,13 @@ def test_an_adapter_passes_a_quorum_to_its_member():
         assert adapter.start().cluster.config.quorum == ("127.0.0.1",)
     finally:
         adapter.close()
+
+
+@pytest.mark.parametrize("text", ["true", "Off", "none", "2", "10.0.0.0/24", "fd00::/64"])
+async def test_a_switch_a_count_or_a_subnet_is_refused_with_what_to_list(
+    gossip_network, monkeypatch, text
+):
+    monkeypatch.setenv(VARIABLE, text)
+    with pytest.raises(ConfigError, match="list the name or address of each machine"):
+        async with open_member("a", env=True, **ON_LOOPBACK):
+            pass

@@ -2,8 +2,8 @@
 
 import pytest
 
+from tests.compatibility.versions import current_version
 from trio_gossip import Address, Member, MemberState
-from trio_gossip._util.version import VERSION
 from trio_gossip.codec import _services
 from trio_gossip.codec._services import FEATURES_SHIFT, RELEASES, release_of
 
@@ -19,6 +19,7 @@ from trio_gossip.codec._services import FEATURES_SHIFT, RELEASES, release_of
         (0xBDF0, 1, "0.7"),
         (0x1BDF0, 1, "0.8"),
         (0x3BDF0, 1, "0.9"),
+        (0x7BDF0, 1, "0.10"),
         (RELEASES[0][1] << 1, 1, f"after {RELEASES[0][0]}"),
     ],
 )
@@ -39,4 +40,4 @@ def test_capabilities_indicate_the_version(bits, life, expected):
 
 def test_this_version_has_the_highest_capability():
     highest = max(bit for name, bit in vars(_services).items() if name.endswith("_CAPABILITY"))
-    assert RELEASES[0] == (VERSION.rpartition(".")[0], highest)
+    assert RELEASES[0] == (current_version(), highest)

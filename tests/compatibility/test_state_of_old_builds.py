@@ -8,9 +8,8 @@ import pytest
 
 from tests.compatibility.mixed import HOST, PATIENCE
 from tests.compatibility.old_members import old_member
-from tests.compatibility.versions import VERSIONS, unpack
+from tests.compatibility.versions import VERSIONS, current_version, unpack
 from trio_gossip import start_member
-from trio_gossip._util.version import VERSION
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
@@ -66,4 +65,4 @@ def test_members_shows_the_version_of_an_older_member(version, tmp_path_factory,
             done = subprocess.run(command, capture_output=True, check=True, timeout=PATIENCE)
     shown = {each["name"]: each["version"] for each in json.loads(done.stdout)["members"]}
     assert shown["old"] == SHOWN_AS_RANGE.get(version, version)
-    assert shown["new"] == VERSION.rpartition(".")[0]
+    assert shown["new"] == current_version()

@@ -4,8 +4,13 @@ import re
 
 import pytest
 
-from tests.compatibility.versions import COMMITS, REQUIRE_VARIABLE, read_history, unpack
-from trio_gossip._util.version import VERSION
+from tests.compatibility.versions import (
+    COMMITS,
+    REQUIRE_VARIABLE,
+    current_version,
+    read_history,
+    unpack,
+)
 from trio_gossip.codec._services import RELEASES
 
 SKIPPED = pytest.skip.Exception
@@ -24,7 +29,7 @@ def test_every_commit_of_the_table_is_an_ancestor():
 
 
 def test_every_earlier_version_that_peers_recognize_has_a_row():
-    current, _, _ = VERSION.rpartition(".")
+    current = current_version()
     # The oldest entries stand for several versions, such as "0.2 or 0.3".
     recognized = {version for name, _ in RELEASES for version in re.findall(r"[\d.]+", name)}
     assert recognized - {current} <= set(COMMITS)

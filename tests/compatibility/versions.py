@@ -8,6 +8,7 @@ import zipfile
 import pytest
 
 from tests.project.files import ROOT
+from trio_gossip._util.version import VERSION
 
 COMMITS = {
     "0.1": "c75463dda993329b81f20aec072c4f31e0a7202c",
@@ -32,6 +33,14 @@ REQUIRE_VARIABLE = "REQUIRE_OLD_VERSIONS"
 
 ``CI`` would not do, because hosted jobs also set it in shallow clones and source archives.
 """
+
+
+def current_version():
+    """Return the version that this code shows to peers: the next one, once work on it has begun."""
+    major, minor, _ = VERSION.split(".")
+    if f"{major}.{minor}" in COMMITS:
+        return f"{major}.{int(minor) + 1}"
+    return f"{major}.{minor}"
 
 
 def versions_since(first):

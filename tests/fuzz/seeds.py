@@ -18,6 +18,7 @@ from tests.fuzz.hints import hint_seeds
 from tests.fuzz.jobs import job_seeds
 from tests.fuzz.plain import CODEC, STRANGER, A, B
 from tests.fuzz.presence import presence_seeds
+from tests.fuzz.quorum import quorum_seeds
 from tests.fuzz.sealed import KEYS, LABEL
 from tests.fuzz.steps import step
 from tests.fuzz.targets import CORPUS, TARGETS
@@ -305,6 +306,7 @@ SEEDS = {
     "expiring_streams": expiring_seeds,
     "presence_messages": presence_seeds,
     "hint_messages": hint_seeds,
+    "quorum_messages": quorum_seeds,
     "key_requests": _key_requests,
     "control": _control,
     "packet": _packets,

@@ -23,6 +23,7 @@ from tests.fuzz.plain import (
     packet,
 )
 from tests.fuzz.presence import presence_messages
+from tests.fuzz.quorum import quorum_messages
 from tests.fuzz.rpc import rpc_calls
 from tests.fuzz.sealed import memberlist_packets, memberlist_streams, native_packets, native_streams
 from tests.fuzz.serf import serf_members
@@ -52,7 +53,7 @@ TARGETS = {
         ),
         *(native_packets, memberlist_packets, native_streams, memberlist_streams),
         *(control, rpc_calls, key_requests, job_messages, presence_messages, topic_streams),
-        *(hint_messages, expiring_streams),
+        *(hint_messages, expiring_streams, quorum_messages),
     )
 }
 """Targets by name."""

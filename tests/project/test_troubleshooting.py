@@ -200,6 +200,12 @@ async def a_quorum_is_lost(network):
             await network.run_for(20)
 
 
+async def a_peer_lacks_the_quorum(network):
+    async with network.cluster("web-1", quorum="web-1") as web, network.cluster("web-2") as peer:
+        await peer.join([web.local.address])
+        await network.run_for(5)
+
+
 async def the_only_peer_vanishes(network):
     async with network.clusters("a", "b") as (a, _):
         network.isolate("b")
@@ -273,7 +279,7 @@ def test_the_page_quotes_real_log_lines(caplog):
     scenes += expiring_keys_are_at_risk, peers_cannot_keep_expiring_keys
     scenes += a_peer_accepts_no_connection, a_peer_drops_large_values
     scenes += jobs_are_mistaken, a_migration_may_run_twice, a_store_is_locked
-    scenes += a_quorum_is_lost, the_only_peer_vanishes
+    scenes += a_quorum_is_lost, a_peer_lacks_the_quorum, the_only_peer_vanishes
     for scene in scenes:
         (network := GossipNetwork()).run(scene, network)
     for scene in (a_loop_hangs, a_seed_is_silent):

@@ -8,10 +8,10 @@ import pytest
 import trio
 
 from tests.cli.processes import PATIENCE, agent, run
+from tests.compatibility.versions import current_version
 from tests.web.live_page import HERE, TOKEN, ask, browser, shows
 from trio_gossip import Config, ContactLost, open_member, serve_cluster
 from trio_gossip._model.addresses import Address
-from trio_gossip._util.version import VERSION
 from trio_gossip._util.white_space import to_white_space
 from trio_gossip.web import serve_page
 from trio_gossip.web._app import STREAMS_MAX, Site
@@ -40,7 +40,7 @@ async def test_the_api_serves_members_state_explanations_and_metrics(gossip_netw
         assert found["reached"] == "yes"
         assert [each["name"] for each in found["members"]] == ["a", "b", "c"]
         assert [each["tags"] for each in found["members"]] == [{"role": "<b>"}] * 3
-        assert {each["version"] for each in found["members"]} == {VERSION.rpartition(".")[0]}
+        assert {each["version"] for each in found["members"]} == {current_version()}
         assert sum(each["round_trip"] is not None for each in found["members"]) >= 1
         assert await get_json("/state") == {"items": [{"key": "load", "owner": "a", "value": "1"}]}
         assert (await get_json("/shared?prefix=lead"))["items"][0]["value"] == "<i>"
@@ -349,7 +349,7 @@ async def test_the_page_shows_left_members_tag_filters_and_isolation(browser, mo
             await shown("left since ", "#rows")
             await shown("it left gracefully", "#rows")
             names = "[...document.querySelectorAll('td:first-child button')].map(b => b.innerText)"
-            await shown(VERSION.rpartition(".")[0], "#rows .alive td:nth-child(5)")
+            await shown(current_version(), "#rows .alive td:nth-child(5)")
             assert await value(names) == [f"payments-…1-7d9f8b6c5d-{each}" for each in "abc"]
             for count, is_whole in ((8, True), (40, False)):
                 given = [f"ip-10-0-1-23-48213-a1b2{each:02}" for each in range(count)]

@@ -151,6 +151,18 @@ async def test_the_page_names_a_silent_host_and_shows_a_lapse_once(gossip_networ
 
 @pytest.mark.long
 @pytest.mark.sockets
+async def test_the_page_names_a_peer_without_the_quorum(gossip_network, browser):  # noqa: F811 - the imported fixture
+    async with gossip_network.cluster("a", quorum="a") as a, gossip_network.cluster("b") as b:
+        await b.join([a.local.address])
+        await gossip_network.run_for(10)
+        async with open_page(browser, a) as page:
+            await page.shows("reports a wrong quorum", "#trouble")
+            await page.shows("quorum is not set on 'b'", "#trouble")
+            assert await page.each("#ready", "textContent") == ["ready"]
+
+
+@pytest.mark.long
+@pytest.mark.sockets
 async def test_the_top_of_the_page_names_the_one_handler_that_fails(gossip_network, browser):  # noqa: F811 - the imported fixture
     async def divide(number):
         return 1 / number

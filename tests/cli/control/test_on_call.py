@@ -8,10 +8,10 @@ import trio
 
 from tests.cli.control.control_helpers import connect, serving
 from tests.cli.processes import PATIENCE, agent, command, running
+from tests.compatibility.versions import current_version
 from trio_gossip._control.handlers import MONITORS_MAX
 from trio_gossip._control.server import RequestError
 from trio_gossip._control.wire import pack
-from trio_gossip._util.version import VERSION
 from trio_gossip.cli.control.client import info_lines
 from trio_gossip.cli.control.members import LEFT_SHOWN, member_lines, shortened
 
@@ -153,7 +153,7 @@ async def test_a_failed_member_is_listed_explained_and_forgotten():
         ours = ("--control", "...-a")
         found = json.loads(await output_of("members", "--json", *ours))["members"][-1]
         assert (found["name"], found["state"]) == (c, "failed")
-        assert found["version"] == VERSION.rpartition(".")[0]
+        assert found["version"] == current_version()
         assert found["why"].startswith(WHY)
         assert "2 of 3 active" in await output_of("info", *ours)
         assert f"{c} failed: {WHY}" in await output_of("explain", *ours)

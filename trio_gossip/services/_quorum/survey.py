@@ -73,15 +73,12 @@ class Survey(Service):
         self._host = host
 
     def counted(self, name: str, is_active: bool) -> None:
-        """Start the timer with the first peer, and drop a response that may become outdated."""
-        if not self._has_setting or name == self._host.name:
-            return
-        if not self._is_started:
+        """Start the timer with the first peer, if this member has a setting to compare."""
+        del is_active
+        is_first_peer = not self._is_started and name != self._host.name
+        if self._has_setting and is_first_peer:
             self._is_started = True
             self._host.set_deadline(self._host.now + SURVEY_SECONDS)
-        process = self._processes.get(name)
-        if not is_active and process is not None and not process.life:
-            self.forget(name)  # with a fixed incarnation, no life tells its successor from it
 
     def forget(self, name: str) -> None:
         """Discard a peer's response."""
