@@ -5,6 +5,7 @@ from collections import defaultdict
 from contextlib import asynccontextmanager
 
 import pytest
+import trio
 
 from trio_gossip import MessageReceived, open_member
 
@@ -79,3 +80,48 @@ async def test_a_short_partition_strands_no_broadcast(gossip_network, options):
                 await network.run_for(rng.random())
         await network.run_for(10)
         assert not boss.statistics().engine.counters.get("broadcast_stranded")
+
+
+def count_stranded(member):
+    return member.statistics().engine.counters.get("broadcast_stranded", 0)
+
+
+@pytest.mark.parametrize("names", ["a", "ab"])
+@pytest.mark.history(4, quick=0)
+async def test_restarted_processes_get_no_old_serf_event(gossip_network, names):
+    network = gossip_network
+    async with open_shop(network, names, {"wire": "serf"}) as (boss, heard):
+        boss.broadcast(b"old", name="restart")
+        async with trio.open_nursery() as nursery:
+            for name in names:
+                nursery.start_soon(network.terminate, name)
+        await network.run_for(60)
+        with network.isolate("boss"):  # so that they subscribe before they join, as an agent does
+            for name in names:
+                await network.restart(name)
+        await network.run_for(30)
+        boss.broadcast(b"new", name="restart")
+        await network.run_for(5)
+        assert heard == {name: {b"new"} for name in names}
+        assert count_stranded(boss) == 1  # Intents do not count.
+
+
+@pytest.mark.long
+async def test_a_serf_query_does_not_outlast_its_last_recipient(gossip_network):
+    async with gossip_network.clusters("a", "b", wire="serf") as (a, b):
+
+        @b.answers("restart")
+        async def restart(_request):
+            return b""
+
+        await a.ask("b", "restart", b"")
+        await b.leave()
+        await gossip_network.run_for(5)
+        assert count_stranded(a) == 1
+
+
+async def test_a_serf_event_made_while_alone_stays_queued(gossip_network):
+    async with gossip_network.cluster("a", wire="serf") as member:
+        member.broadcast(b"", name="started")
+        await gossip_network.run_for(5)
+        assert not count_stranded(member)

@@ -67,6 +67,7 @@ class Gossiper:
         carry: Sends a packet over a stream to a member that datagrams may not reach. It returns
             False if the packet should also be sent as a datagram.
         stranded: Called with the queue key of each stranded broadcast that is dropped.
+        is_broadcast: Returns whether the service update with a queue key is a broadcast.
     """
 
     def __init__(
@@ -75,11 +76,16 @@ class Gossiper:
         *,
         carry: Callable[[Member, bytes], bool],
         stranded: Callable[[object], None],
+        is_broadcast: Callable[[object], bool],
     ) -> None:
         config = context.config
         self._context = context
         self._carry = carry
         self._stranded = stranded
+        self._is_broadcast = is_broadcast
+        # Serf's protocol has no plain messages. Its events and queries are service updates.
+        queue = context.queue
+        self._broadcast_lane = queue.user if context.traits.plain_messages else queue.service
         self._any = TokenBucket(config.eager_rate, config.eager_burst)
         self._full = TokenBucket(config.eager_full_rate, config.eager_full_burst)
 
@@ -159,12 +165,12 @@ class Gossiper:
         context = self._context
         # A fast path: broadcasts are pinned only while this member is alone.
         if context.table.active <= 1:
-            context.queue.user.unpin_all()
+            self._broadcast_lane.unpin_all()
 
     def _drop_stranded(self, replaced: str | None = None) -> None:
         """Drop the broadcasts that only their source or the ``replaced`` member would get."""
         context = self._context
-        lane = context.queue.user
+        lane = self._broadcast_lane
         # A fast path, which spares a large cluster the search of its table: it has a member besides
         # this one, the source and the replaced one.
         if not lane or context.table.active > TINY_CLUSTER:
@@ -175,8 +181,10 @@ class Gossiper:
             if self._wanted(entry) and entry.member.name != replaced
         )
         # Two are enough, because only one of them can be a broadcast's source.
-        for key in lane.drop_stranded(set(islice(recipients, 2))):
-            self._stranded(key)
+        for key in lane.find_stranded(set(islice(recipients, 2))):
+            if lane is context.queue.user or self._is_broadcast(key):
+                lane.discard(key)
+                self._stranded(key)
 
     def _backlog(self, pace: Pace) -> tuple[int, int]:
         """Return the next service update's transmission count, and the packet limit of its batch.

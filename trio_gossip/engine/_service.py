@@ -243,6 +243,14 @@ class Service(ABC):
     def merge_untrusted(self, state: bytes) -> None:  # noqa: B027 - few tables end with something
         """Merge the bytes that followed a peer's table. The table has already been merged."""
 
+    def _is_broadcast(self, key: object) -> bool:
+        """Return whether the queued update with this key is a message of any member's application.
+
+        With Serf's wire format, such an update is dropped when it has no recipient left.
+        """
+        del key
+        return False
+
     def is_own_broadcast(self, key: object) -> bool:
         """Return whether the queued update with this key is a broadcast of the local application.
 
