@@ -87,6 +87,28 @@ async def test_a_revocation_and_a_logout_on_the_far_side_raise_and_yet_count(gos
             assert recipes.get_user(member, session_id) is None
 
 
+@pytest.mark.parametrize("recipe", [recipes.revoke, recipes.log_out])
+@pytest.mark.parametrize(
+    "settings", [{}, {"floor_silent": 6}, {"detector": "memberlist", "suspicion_mult": 8}], ids=str
+)
+async def test_the_far_side_has_stopped_when_a_revocation_returns(gossip_network, recipe, settings):
+    async with gossip_network.clusters(*HOSTS, quorum=HOSTS, **settings) as (a, _, c):
+        await gossip_network.run_for(8)
+        session_id = await recipes.log_in(a, "ann")
+        with gossip_network.isolate(c):
+            assert c.is_ready
+            await recipe(a, session_id)
+            assert not c.is_ready
+
+
+async def test_without_the_setting_a_revocation_waits_for_a_second(gossip_network):
+    async with gossip_network.clusters(*HOSTS) as (a, _, c):
+        with gossip_network.isolate(c):
+            began = gossip_network.now
+            await recipes.revoke(a, "stolen")
+            assert gossip_network.now - began == pytest.approx(1)
+
+
 async def test_an_unready_member_with_its_lease_also_writes_and_then_raises(gossip_network):
     async with gossip_network.clusters("a", "b", quorum=["a"]) as (a, b):
         await gossip_network.run_for(5)
