@@ -32,10 +32,11 @@ async def test_each_kind_of_trouble_has_a_gauge_an_alert_and_an_entry(gossip_net
     kinds = re.findall(r'``"(.+?)"``', Cluster.trouble.__doc__)
     assert list(gauges.items()) == [(kind, 0) for kind in kinds]
     (group,) = yaml.safe_load((ROOT / "docs" / "deploy" / "alerts.yaml").read_text())["groups"]
+    condition = r'(?:max by \(job, cluster\) \()?trio_gossip_trouble{kind="(.+?)"} == 1'
     alerts = [
         (found[1], rule["alert"])
         for rule in group["rules"]
-        if (found := re.match(r'trio_gossip_trouble{kind="(.+?)"} == 1', rule["expr"]))
+        if (found := re.match(condition, rule["expr"]))
     ]
     page = (ROOT / "docs" / "troubleshooting.rst").read_text()
     entries = re.findall(r"\* - ``(.+)``\n +- ``(Gossip\w+)``\n +- \w", page)
