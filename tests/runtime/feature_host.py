@@ -71,8 +71,8 @@ class FeatureHost:
         self.remarks = []
         self.counters = Counter()
 
-    def turn(self, call, *args):
-        call(*args)
+    def turn(self, call, *args, **options):
+        call(*args, **options)
 
     async def check_running(self):
         assert not self.stopped

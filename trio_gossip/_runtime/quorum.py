@@ -88,7 +88,7 @@ class Quorum(Feature):
             return
         self._sync_peers()
         steps = self._lease.advance(trio.current_time())
-        host.engine.set_lease(is_held=self._lease.phase is LeasePhase.HELD)
+        host.turn(host.engine.set_lease, is_held=self._lease.phase is LeasePhase.HELD)
         if steps.witnesses is not None:
             # The other holds come first, or the member would be ready for a moment with old data.
             self._catch_up(steps.witnesses)

@@ -18,7 +18,7 @@ with_and_without_lease = pytest.mark.parametrize("is_held", [True, False])
 def with_silent_a(*, is_held, **settings):
     bench = bench_of_three(**settings)
     bench.answering.remove(address_of("a"))
-    bench.engine.set_lease(is_held=is_held)
+    bench.do("set_lease", is_held=is_held)
     return bench
 
 
@@ -49,7 +49,7 @@ def wait_until_a_is(bench, state):
 def test_a_verdict_is_gossiped_only_with_the_lease(detector, is_held):
     bench = with_silent_a(is_held=is_held, detector=detector)
     bench.receive("b", Suspect(1, "a", "b"))
-    bench.engine.set_lease(is_held=is_held)  # the runtime repeats this at every step
+    bench.do("set_lease", is_held=is_held)  # the runtime repeats this at every step
     wait_until_a_is(bench, MemberState.FAILED)
     assert spreads_dead_claim(bench) == is_held
     assert bench.count("gossip_withheld") == (0 if is_held else 1)
@@ -98,7 +98,7 @@ def test_a_lapse_takes_a_failure_out_of_the_queue_and_counts_it_once():
     bench = with_silent_a(is_held=True)
     bench.do("declare_failed", ["a"])
     for is_held in (False, True, False):
-        bench.engine.set_lease(is_held=is_held)
+        bench.do("set_lease", is_held=is_held)
     assert not spreads_dead_claim(bench)
     assert bench.count("gossip_withheld") == 1
 
@@ -114,7 +114,7 @@ def test_a_withheld_failure_ends_the_gossip_that_the_member_is_alive():
 def test_a_leave_from_before_or_during_a_lapse_is_passed_on(is_held):
     bench = with_silent_a(is_held=is_held)
     bench.receive("b", Dead(1, "a", "a"))
-    bench.engine.set_lease(is_held=False)
+    bench.do("set_lease", is_held=False)
     assert claim_in_repair(bench) == Dead(1, "a", "a")
     assert state_of_a_in_table(bench, join(bench, "c")) is MemberState.LEFT
     assert spreads_dead_claim(bench)
@@ -123,7 +123,7 @@ def test_a_leave_from_before_or_during_a_lapse_is_passed_on(is_held):
 def test_a_failure_stays_withheld_when_the_lease_returns():
     bench = with_silent_a(is_held=False)
     bench.do("declare_failed", ["a"])
-    bench.engine.set_lease(is_held=True)
+    bench.do("set_lease", is_held=True)
     assert claim_in_repair(bench) == Suspect(1, "a", "me")
     assert not spreads_dead_claim(bench)
 
@@ -132,16 +132,26 @@ def test_a_failure_stays_withheld_when_the_lease_returns():
 def test_a_suspicion_from_a_lapse_spreads_no_failure_after_it(detector):
     bench = with_silent_a(is_held=False, detector=detector)
     bench.receive("b", Suspect(1, "a", "b"))
-    bench.engine.set_lease(is_held=True)
+    bench.do("set_lease", is_held=True)
     wait_until_a_is(bench, MemberState.FAILED)
     assert not spreads_dead_claim(bench)
+
+
+def test_a_suspicion_whose_gossip_has_ended_is_repeated_when_the_lease_returns():
+    bench = with_silent_a(is_held=False, **UNPROBED)
+    bench.receive("b", Suspect(1, "a", "b"))
+    bench.wait(3)
+    bench.clear()
+    bench.do("set_lease", is_held=True)
+    bench.wait(1)
+    assert Suspect(1, "a", "me") in bench.messages(Suspect, to="b")
 
 
 def test_a_private_suspicion_from_a_lapse_withholds_nothing_after_it():
     bench = with_silent_a(is_held=False)
     wait_until_a_is(bench, MemberState.SUSPECT)
     assert bench.engine._components.claims.is_private("a")
-    bench.engine.set_lease(is_held=True)
+    bench.do("set_lease", is_held=True)
     bench.do("declare_failed", ["a"])
     assert spreads_dead_claim(bench)
 
@@ -150,7 +160,7 @@ def test_a_private_suspicion_from_a_lapse_withholds_nothing_after_it():
 def test_the_next_failure_after_a_withheld_one_is_gossiped(seconds, incarnation):
     bench = with_silent_a(is_held=False, gossip_to_dead_time=5, reap_time=5, tombstone_time=5)
     bench.do("declare_failed", ["a"])
-    bench.engine.set_lease(is_held=True)
+    bench.do("set_lease", is_held=True)
     bench.wait(seconds)
     bench.receive("a", alive("a", incarnation))
     bench.do("declare_failed", ["a"])

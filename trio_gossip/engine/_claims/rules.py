@@ -380,5 +380,10 @@ class Claims:
         context = self._context
         # A private suspect is shown as alive. It is probed again before anybody accuses it.
         members = (self.policy.shown(entry.member) for entry in context.table)
-        accused = (MemberState.SUSPECT, MemberState.FAILED)
-        context.withheld.end_lapse(member for member in members if member.state in accused)
+        states = (MemberState.SUSPECT, MemberState.FAILED)
+        accused = [member for member in members if member.state in states]
+        context.withheld.end_lapse(accused)
+        # The partition has swallowed the gossip of these suspicions. A member beyond a link that
+        # stays cut could not refute, and ``flush`` would leave it out once it has failed here.
+        for member in accused:
+            context.enqueue_broadcast(Suspect(member.incarnation, member.name, context.name))
