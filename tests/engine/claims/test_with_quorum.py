@@ -97,9 +97,10 @@ def test_a_table_for_the_accused_lists_it_as_failed_without_the_lease():
 def test_a_lapse_takes_a_failure_out_of_the_queue_and_counts_it_once():
     bench = with_silent_a(is_held=True)
     bench.do("declare_failed", ["a"])
-    for is_held in (False, True, False):
-        bench.do("set_lease", is_held=is_held)
+    bench.do("set_lease", is_held=False)
     assert not spreads_dead_claim(bench)
+    bench.do("set_lease", is_held=True)
+    bench.do("set_lease", is_held=False)
     assert bench.count("gossip_withheld") == 1
 
 
