@@ -3,6 +3,7 @@
 import pytest
 
 from tests.services.quorum.surveyed import SurveyHost
+from trio_gossip import LocalProtocolError
 from trio_gossip.codec._services import RELEASE_0_9_CAPABILITY
 from trio_gossip.services._quorum import wire
 from trio_gossip.services._quorum.mismatches import Mismatch, compare
@@ -135,3 +136,12 @@ def test_the_encoding_is_fixed_and_may_be_extended():
     payload = bytes.fromhex("02 0000000000000005 ca978112ca1bbdca 4008000000000000")
     assert wire.encode(message) == payload
     assert wire.parse_untrusted(payload + b"more") == message
+
+
+def test_the_request_of_a_peer_that_counts_as_failed_raises_nothing():
+    def refuse(member, payload):
+        raise LocalProtocolError(f"{member} is not active")
+
+    host = SurveyHost()
+    host.send = refuse
+    host.respond("b", kind=wire.REQUEST)
