@@ -1,8 +1,8 @@
 """A member's HTTP server: live page, JSON, metrics and health checks. Needs the ``web`` extra.
 
-``_app.py`` has the routes, ``_reports.py`` the member's condition and data, and
-``_event_stream.py`` the server-sent events. The page's script is split by card in ``static/``, and
-served as one file.
+``_app.py`` has the routes, ``_reports.py`` the member's condition and data, ``_event_log.py`` the
+recent events, ``_event_stream.py`` the server-sent events, and ``_event_records.py`` the JSON of
+both. The page's script is split by card in ``static/``, and served as one file.
 
 Processes that find their HTTP address in use keep a connection to the one that serves it
 (``_workers.py``), and ``_exposition.py`` merges their metrics for each scrape.

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from functools import partial
+from typing import TYPE_CHECKING, Final
 
 import trio
 
 from trio_gossip._api.cluster import observe_events
-from trio_gossip._model.as_json import event_record, text_fields
+from trio_gossip._model.as_json import Record, text_fields
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._util.nursery import ProtectedNursery
-from trio_gossip._util.white_space import text_without_marks
+from trio_gossip.web._event_records import readable_record, timed_record
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterable
@@ -28,21 +28,13 @@ KEEPALIVE_SECONDS: Final = 15.0
 """Interval between keepalives on an idle ``/stream`` response."""
 
 
-def readable_record(record: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return an event's record without the marks of unset fields in its value or payload."""
-    readable = dict(record)
-    for name in ("value", "payload"):
-        if text := record.get(name):
-            readable[name] = text_without_marks(text)
-    return readable
-
-
 async def send_event_stream(
-    cluster: Cluster, receive: Receive, send: Send, *, is_readable: bool
+    cluster: Cluster, receive: Receive, send: Send, *, is_readable: bool, has_payloads: bool
 ) -> None:
     """Send the response, until the client disconnects or the cluster stops.
 
-    With ``is_readable``, each record passes through :func:`readable_record`.
+    With ``is_readable``, each record passes through :func:`readable_record`. Without
+    ``has_payloads``, messages are sent without their payloads.
     """
     headers = [
         (b"content-type", b"text/event-stream"),
@@ -51,9 +43,9 @@ async def send_event_stream(
     ]
     await send({"type": "http.response.start", "status": 200, "headers": headers})
     async with ProtectedNursery() as nursery:
-        channel, waiting = trio.open_memory_channel[Mapping[str, Any]](0)
+        channel, waiting = trio.open_memory_channel[Record](0)
         nursery.start_soon(_cancel_on_disconnect, receive, nursery.cancel_scope)
-        nursery.start_soon(_forward_events, cluster, channel)
+        nursery.start_soon(partial(_forward_events, cluster, channel, has_payloads=has_payloads))
         with suppress(LocalProtocolError):  # the wire protocol may not support state
             nursery.start_soon(_forward_changes, "state", cluster.state.changes(), channel)
             nursery.start_soon(_forward_changes, "shared", cluster.shared.changes(), channel)
@@ -68,18 +60,18 @@ async def _cancel_on_disconnect(receive: Receive, scope: trio.CancelScope) -> No
 
 
 async def _forward_events(
-    cluster: Cluster, channel: trio.MemorySendChannel[Mapping[str, Any]]
+    cluster: Cluster, channel: trio.MemorySendChannel[Record], *, has_payloads: bool
 ) -> None:
     with observe_events(cluster) as events:
         async for event in events:
-            await channel.send({"time": round(time.time(), 3), **event_record(event)})
+            await channel.send(timed_record(event, time.time(), has_payloads=has_payloads))
     await channel.aclose()  # the cluster has stopped, which ends the response
 
 
 async def _forward_changes(
     plane: str,
     changes: AsyncIterable[StateChange],
-    channel: trio.MemorySendChannel[Mapping[str, Any]],
+    channel: trio.MemorySendChannel[Record],
 ) -> None:
     async for change in changes:
         value = None if change.value is None else text_fields("value", change.value)["value"]
@@ -88,7 +80,7 @@ async def _forward_changes(
 
 
 async def _send_all(
-    waiting: trio.MemoryReceiveChannel[Mapping[str, Any]], send: Send, *, is_readable: bool
+    waiting: trio.MemoryReceiveChannel[Record], send: Send, *, is_readable: bool
 ) -> None:
     """Send each record as an event, and a comment whenever there is none for a while."""
     while True:

@@ -1,6 +1,6 @@
-// The member's events: their card, and their effect on the others.
+// The member's events: their cards, and their effect on the others.
 
-const EVENTS_SHOWN = 200;
+const EVENTS_SHOWN = 200; // in each card
 
 function handleEvent(event) {
   if (event.event === "state_changed") {
@@ -23,19 +23,34 @@ function handleEvent(event) {
   if (event.member.name === view.chosen) choose(view.chosen);
 }
 
+/** Replace the rows of both cards. */
+function showEvents(events) {
+  for (const rows of [find("events"), find("messages")]) {
+    rows.replaceChildren();
+    rows.closest(".card").hidden = true;
+  }
+  events.filter((event) => event.event !== "member_reaped").forEach(log);
+}
+
 function log(event) {
   const row = element("li", "", event.member ? event.member.state : "");
   const moment = new Date(event.time * 1000);
   const time = element("time", moment.toLocaleTimeString([], WITH_ZONE));
   time.dateTime = moment.toISOString();
   row.append(time, event.member ? brief(describe(event)) : describe(event));
-  find("events").prepend(row);
-  find("log").hidden = false;
-  while (find("events").childElementCount > EVENTS_SHOWN) find("events").lastChild.remove();
+  // Messages have their own card, or a busy sender would push joins and failures out of view.
+  const rows = find(event.event === "message_received" ? "messages" : "events");
+  // A flood of messages also causes many lags, so one row stands for a run of them.
+  const isRepeatedLag = event.event === "lagged" && rows.firstChild?.dataset.event === "lagged";
+  if (isRepeatedLag) rows.firstChild.remove();
+  row.dataset.event = event.event;
+  rows.prepend(row);
+  rows.closest(".card").hidden = false;
+  while (rows.childElementCount > EVENTS_SHOWN) rows.lastChild.remove();
 }
 
 function describe(event) {
   const what = event.event.replace("member_", "").replaceAll("_", " ");
-  if (event.event === "message_received") return `${event.sender || "somebody"}: ${event.payload}`;
+  if (event.event === "message_received") return `${event.sender || "somebody"} sent ${size(event.size)}`;
   return event.member ? `${event.member.name} ${what}: ${event.why}` : what;
 }

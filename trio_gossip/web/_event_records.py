@@ -1,0 +1,56 @@
+"""The JSON objects of ``/events`` and ``/stream``, in the form that a client has asked for."""
+
+from __future__ import annotations
+
+import attrs
+
+from trio_gossip._model.as_json import Record, event_record
+from trio_gossip._model.events import Event, MessageReceived
+from trio_gossip._util.white_space import text_without_marks
+
+
+@attrs.frozen
+class DroppedPayload:
+    """What remains of a message without its payload.
+
+    Attributes:
+        message: The message, with an empty payload.
+        size: The number of bytes that the payload had.
+    """
+
+    message: MessageReceived
+    size: int
+
+
+def drop_payload(message: MessageReceived) -> DroppedPayload:
+    """Describe a message without referring to its payload, so that the memory can be freed."""
+    return DroppedPayload(attrs.evolve(message, payload=b""), len(message.payload))
+
+
+def timed_record(event: Event | DroppedPayload, unix_time: float, *, has_payloads: bool) -> Record:
+    """Convert an event to a JSON object with its time, and with its size if it is a message."""
+    if isinstance(event, MessageReceived) and not has_payloads:
+        # Drop it first, because a binary payload takes several times its size as text.
+        event = drop_payload(event)
+
+    record: Record = {"time": round(unix_time, 3)}
+    match event:
+        case DroppedPayload():
+            record |= event_record(event.message)
+            record["size"] = event.size
+            record["payload_dropped"] = True
+        case MessageReceived():
+            record |= event_record(event)
+            record["size"] = len(event.payload)
+        case _:
+            record |= event_record(event)
+    return record
+
+
+def readable_record(record: Record) -> Record:
+    """Return an event's record without the marks of unset fields in its value or payload."""
+    readable = dict(record)
+    for name in ("value", "payload"):
+        if text := record.get(name):
+            readable[name] = text_without_marks(text)
+    return readable
