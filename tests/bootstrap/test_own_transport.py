@@ -14,6 +14,7 @@ from tests.bootstrap.options import QUICK, echo, tls
 from trio_gossip import Address, ConfigError, Key, Keyring, open_member, start_member
 from trio_gossip._bootstrap.security import Security
 from trio_gossip.contrib._member import ProcessMember
+from trio_gossip.transport import TransportWrapper
 from trio_gossip_transports import MemoryNetwork, open_socket_transport
 
 
@@ -274,3 +275,68 @@ async def test_members_of_a_simulated_host_meet_only_through_seeds(gossip_networ
     async with gossip_network.programs(main, "a", "b", host="web"):
         await trio.sleep(5)
         assert [len(member.members()) for member in members] == [count, count]
+
+
+class Managed(TransportWrapper):
+    """A transport that notes how it is entered, left and closed."""
+
+    def __init__(self, on_enter=lambda transport: transport, *, handles_errors=False):
+        super().__init__(MemoryNetwork().transport("a"))
+        self._on_enter = on_enter
+        self._handles_errors = handles_errors
+        self.steps = []
+
+    async def open(self):
+        return self
+
+    async def __aenter__(self):
+        self.steps.append("entered")
+        return self._on_enter(self)
+
+    async def __aexit__(self, kind, error, traceback):
+        self.steps.append(("left", kind))
+        await self.aclose()
+        return self._handles_errors
+
+    async def aclose(self):
+        self.steps.append("closed")
+        await super().aclose()
+
+
+@pytest.mark.parametrize("on_enter", [lambda transport: transport, lambda _: None])
+async def test_a_transport_is_entered_and_left(on_enter):
+    transport = Managed(on_enter)
+    async with open_member("a", transport=transport.open, **QUICK):
+        assert transport.steps == ["entered"]
+    assert transport.steps == ["entered", ("left", None), "closed"]
+
+
+@pytest.mark.parametrize("layer", [{"keyring": Keyring([Key.generate()])}, {"label": "blue"}])
+async def test_a_transport_beneath_another_layer_is_only_closed(layer):
+    transport = Managed()
+    await enter(transport=transport.open, **layer, **QUICK)
+    assert transport.steps == ["closed"]
+
+
+async def test_the_member_runs_on_the_transport_that_entering_returns():
+    async with MemoryNetwork().transport("other") as other:
+        transport = Managed(lambda _: other)
+        async with open_member("a", transport=transport.open, **QUICK) as a:
+            assert a.local.address == other.local_address
+
+
+async def test_a_transport_that_cannot_be_entered_is_closed():
+    def fail(_transport):
+        raise LookupError
+
+    transport = Managed(fail)
+    with pytest.raises(LookupError):
+        await enter(transport=transport.open)
+    assert transport.steps == ["entered", "closed"]
+
+
+async def test_a_transport_sees_the_error_of_the_block_and_may_handle_it():
+    transport = Managed(handles_errors=True)
+    async with open_member("a", transport=transport.open, **QUICK):
+        raise LookupError
+    assert transport.steps == ["entered", ("left", LookupError), "closed"]

@@ -22,6 +22,7 @@ from trio_gossip._runtime.stand_in import TEST_MACHINE
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+    from contextlib import AbstractAsyncContextManager
     from datetime import datetime
 
     from trio_gossip._api.cluster import Cluster
@@ -106,8 +107,8 @@ async def assemble(plan: MemberPlan, stop: StopRequest | None = None) -> AsyncGe
             locations = stack.enter_context(open_locations(plan.control, config.name))
             make_control = partial(Control, locations)
 
-        transport = await _secure(await _open_bare(plan, ports), security)
-        async with _closing(transport):
+        outermost = await _secure(await _open_bare(plan, ports), security)
+        async with _entered(outermost) as transport:
             bound = transport.local_address
             if plan.advertise is not None:
                 address = parse_address(str(plan.advertise), default_port=bound.port)
@@ -129,17 +130,31 @@ async def assemble(plan: MemberPlan, stop: StopRequest | None = None) -> AsyncGe
 
 
 @asynccontextmanager
-async def _closing(transport: Transport) -> AsyncGenerator[None]:
-    """Close a transport after a block, without letting a cancellation replace the block's error."""
+async def _entered(transport: Transport) -> AsyncGenerator[Transport]:
+    """Use a transport as ``async with`` does, but let no cancellation replace the block's error.
+
+    A program's own transport may override ``__aenter__`` and ``__aexit__``.
+    """
+    manager: AbstractAsyncContextManager[Transport | None] = transport
     try:
-        yield
+        entered = await manager.__aenter__()
     except BaseException:
+        await _close_after_error(transport)
+        raise
+
+    try:
+        # An override that only sets the transport up may return nothing.
+        yield entered or transport
+    except BaseException as error:
+        is_handled: bool | None = False
         # In a cancelled scope, `aclose` closes the transport and raises Cancelled, which that scope
         # would swallow. The cancellation is not lost: the next checkpoint raises it again.
         with suppress(trio.Cancelled):
-            await transport.aclose()
-        raise
-    await transport.aclose()
+            is_handled = await manager.__aexit__(type(error), error, error.__traceback__)
+        if not is_handled:
+            raise
+    else:
+        await manager.__aexit__(None, None, None)
 
 
 async def _open_bare(plan: MemberPlan, ports: Sequence[int]) -> Transport:
@@ -155,6 +170,10 @@ async def _secure(bare: Transport, security: Security) -> Transport:
     try:
         return security.wrap(bare)
     except BaseException:
-        with trio.CancelScope(shield=True):  # or a cancellation would replace the error
-            await trio.aclose_forcefully(bare)
+        await _close_after_error(bare)
         raise
+
+
+async def _close_after_error(transport: Transport) -> None:
+    with trio.CancelScope(shield=True):  # or a cancellation would replace the error
+        await trio.aclose_forcefully(transport)
