@@ -6,6 +6,7 @@ from contextlib import suppress
 
 import pytest
 import trio
+import trio.testing
 
 from trio_gossip import (
     AnswerError,
@@ -160,6 +161,94 @@ def test_the_protection_is_back_after_a_repeated_ctrl_c(keyboard):
 
     assert run_until_interrupted(in_a_handler, press) is MemberLeft
     assert keyboard.steps == ["went on", "interrupted", True]
+
+
+async def catch_a_ctrl_c(keyboard):
+    with suppress(KeyboardInterrupt):
+        keyboard.press(0)
+    await trio.testing.wait_all_tasks_blocked()
+    keyboard.steps.clear()
+
+
+@pytest.mark.parametrize("place", [in_a_handler, in_an_added_job, in_a_job_of_the_main_task])
+def test_the_ctrl_c_after_a_caught_one_is_a_first_one(place, keyboard):
+    async def scenario(a, b, press):
+        await catch_a_ctrl_c(keyboard)
+        await place(a, b, press)
+
+    assert run_until_interrupted(scenario, lambda: keyboard.press(5, 5.9, 6)) is MemberLeft
+    assert keyboard.steps == ["went on", "went on", "interrupted"]
+
+
+def test_a_member_that_has_left_and_runs_on_makes_no_ctrl_c_a_repeated_one(keyboard):
+    async def scenario(a, b, press):
+        async with open_member("c", HERE, cluster="other", **QUICK) as c:
+            await c.leave()
+            await catch_a_ctrl_c(keyboard)
+            await in_a_handler(a, b, press)
+
+    run_until_interrupted(scenario, lambda: keyboard.press(5))
+    assert keyboard.steps == ["went on"]
+
+
+@pytest.mark.parametrize("calls_leave", [False, True])
+def test_a_second_ctrl_c_interrupts_a_job_that_blocks_the_drain(calls_leave, keyboard):
+    async def main():
+        async def job():
+            keyboard.press(0)
+            await trio.testing.wait_all_tasks_blocked()
+            keyboard.press(5)
+
+        async with open_member("a", HERE, **QUICK) as a:
+            a.add_every("job", 0.01, job)
+            try:
+                await trio.sleep(PATIENCE)
+            finally:
+                if calls_leave:
+                    await a.leave()
+
+    with pytest.raises(KeyboardInterrupt):
+        trio.run(main)
+    assert keyboard.steps == ["went on", "interrupted"]
+
+
+def test_a_second_ctrl_c_interrupts_a_job_that_outlasts_the_drain(keyboard):
+    async def job():
+        keyboard.press(0)
+        with suppress(trio.Cancelled):
+            await trio.sleep(PATIENCE)
+        keyboard.press(5)
+
+    async def main():
+        async with open_member("a", HERE, drain_timeout=0.01, **QUICK) as a:
+            a.add_every("job", 0.01, job)
+            await trio.sleep(PATIENCE)
+
+    with pytest.raises(KeyboardInterrupt):
+        trio.run(main)
+    assert keyboard.steps == ["went on", "interrupted"]
+
+
+@pytest.mark.parametrize("wire", ["native", "memberlist"])
+@pytest.mark.parametrize("is_in_main_task", [False, True])
+def test_a_second_ctrl_c_interrupts_the_cleanup_of_a_job(is_in_main_task, wire, keyboard):
+    async def job():
+        try:
+            keyboard.press(0)
+            await trio.sleep(PATIENCE)
+        finally:
+            keyboard.press(5)
+
+    async def main():
+        async with open_member("a", HERE, wire=wire, **QUICK) as a, trio.open_nursery() as nursery:
+            if is_in_main_task:
+                await a.run_while_owner("job", job)
+            else:
+                nursery.start_soon(a.run_while_owner, "job", job)
+
+    with pytest.raises((KeyboardInterrupt, BaseExceptionGroup)):
+        trio.run(main)
+    assert keyboard.steps == ["went on", "interrupted"]
 
 
 async def in_the_members_code_below_a_handler(a, b, press):

@@ -2,7 +2,8 @@
 
 Handlers and jobs inherit the member's protection, so trio keeps a Ctrl-C for the main task's next
 checkpoint. That never comes if one of them blocks. So while members run, a wrapper around trio's
-SIGINT handler lifts the protection of such code for a repeated Ctrl-C.
+SIGINT handler lifts the protection of such code for a repeated Ctrl-C. If the program catches the
+interrupt and goes on, the next Ctrl-C is a first one again.
 
 An interrupt that the member receives from the program's code is *shared*: the main task gets one
 too. The member therefore only ends that call or run, and then drains and leaves as at any Ctrl-C.
@@ -18,8 +19,9 @@ the main task of each Ctrl-C that it raises elsewhere.
 from __future__ import annotations
 
 import signal
+import sys
 import threading
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from traceback import walk_stack, walk_tb
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final
@@ -58,18 +60,24 @@ class _Wrapper(trio.abc.Instrument):
 
     Attributes:
         trio_handler: The handler that trio has installed for its run.
-        members: A token for each running member.
+        members: For each running member, a function that returns whether it is leaving.
     """
 
     def __init__(self, trio_handler: Callable[[int, FrameType | None], object]) -> None:
         self.trio_handler = trio_handler
-        self.members: set[object] = set()
+        self.members: set[Callable[[], bool]] = set()
         self._first_at: float | None = None
+        self._has_loop_run = False
+        """Whether the loop has run since the first Ctrl-C, so that trio could deliver it."""
+        self._token = trio.lowlevel.current_trio_token()
 
     def __call__(self, number: int, frame: FrameType | None) -> None:
         now = monotonic()
-        if self._first_at is None:
+        if self._first_at is None or self._has_program_gone_on():
             self._first_at = now
+            self._has_loop_run = False
+            with suppress(trio.RunFinishedError):  # the wrapper may stay until `after_run`
+                self._token.run_sync_soon(self._record_loop_run)
         self.trio_handler(number, frame)  # it raises, or keeps the interrupt for the main task
 
         is_repeated = now - self._first_at >= REPEAT_SECONDS
@@ -82,6 +90,19 @@ class _Wrapper(trio.abc.Instrument):
             except KeyboardInterrupt as interrupt:
                 interrupt.add_note(_SHARED_NOTE)
                 raise
+
+    def _record_loop_run(self) -> None:
+        self._has_loop_run = True
+
+    def _has_program_gone_on(self) -> bool:
+        """Return whether the program has received the first Ctrl-C, and keeps its members."""
+        if not self._has_loop_run:
+            return False
+        # A job in the program's own task cleans up before the interrupt ends the member's block.
+        if isinstance(sys.exception(), KeyboardInterrupt | trio.Cancelled):
+            return False
+        members = self.members.copy()  # the garbage collector may end one meanwhile
+        return not any(is_leaving() for is_leaving in members)
 
     def _is_installed(self) -> bool:
         installed: object = signal.getsignal(signal.SIGINT)
@@ -105,10 +126,13 @@ class _Wrapper(trio.abc.Instrument):
 _WRAPPER: Final = trio.lowlevel.RunVar[_Wrapper]("trio_gossip.ctrl_c")
 
 
-def watch_ctrl_c() -> Callable[[], None]:
+def watch_ctrl_c(is_leaving: Callable[[], bool]) -> Callable[[], None]:
     """Let a repeated Ctrl-C interrupt the handlers and jobs of a member in the current trio run.
 
     This does nothing if the program handles or ignores the signal, or outside the main thread.
+
+    Args:
+        is_leaving: Returns whether the member is leaving. The signal handler calls it.
 
     Returns:
         A function to call when the member has stopped.
@@ -124,11 +148,10 @@ def watch_ctrl_c() -> Callable[[], None]:
         _WRAPPER.set(wrapper)
         trio.lowlevel.add_instrument(wrapper)
     signal.signal(signal.SIGINT, wrapper)
-    member = object()
-    wrapper.members.add(member)
+    wrapper.members.add(is_leaving)
 
     def release() -> None:
-        wrapper.members.discard(member)
+        wrapper.members.discard(is_leaving)
         if not wrapper.members:
             wrapper.uninstall()
 

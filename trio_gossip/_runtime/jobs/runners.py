@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Generator
 
     from trio_gossip._model.events import MemberEvent
+    from trio_gossip._runtime.drain import Draining
     from trio_gossip._runtime.host import Host
     from trio_gossip._runtime.jobs.ownership import Ownership
     from trio_gossip.services._jobs.job import Job, JobSpec
@@ -56,6 +57,8 @@ class Runners(JobCalls, Feature):
         state: State,
         ownership: Ownership,
         readiness: Readiness,
+        *,
+        draining: Draining,
     ) -> None:
         super().__init__(host, wall, has_tokens=True)
         self._ownership = ownership
@@ -82,7 +85,8 @@ class Runners(JobCalls, Feature):
         """Whether the task that reports obstacles has been started."""
         self._precious: dict[bytes, str] = {}
         """The keys of the periodic jobs whose records matter across a full stop, by name."""
-        self._stop_watching_ctrl_c = watch_ctrl_c()  # every member has this, so it covers handlers
+        # Every member has this feature, so the watch covers handlers too.
+        self._stop_watching_ctrl_c = watch_ctrl_c(lambda: draining.is_leaving)
 
     @trio.lowlevel.enable_ki_protection  # `run_every` and the like run in the program's own task
     async def serve(self, spec: JobSpec, function: Callable[[], Awaitable[Any]]) -> Any:
