@@ -11,6 +11,7 @@ from tests.runtime.expiring.writing import keys, write
 from trio_gossip import LocalProtocolError, MemberState, PeerUnreachableError
 from trio_gossip._runtime.readiness import Hold
 from trio_gossip.services._expiring.channels import Sender
+from trio_gossip.services._expiring.patience import Patience
 
 
 async def test_a_timeout_names_only_the_members_that_have_not_confirmed(gossip_network):
@@ -144,6 +145,48 @@ async def test_a_member_that_has_left_cannot_wait_for_a_peer(gossip_network):
         await a.leave()
         with pytest.raises(LocalProtocolError, match="has left"):
             await keys(a).flush(timeout=1)
+
+
+async def test_a_member_that_has_left_skips_no_healthy_peer(gossip_network, caplog):
+    async with gossip_network.clusters("a", "b") as (a, b):
+        await write(a, "first")
+        await a.leave()
+        await trio.sleep(2 * a.config.floor_stalled)
+        with pytest.raises(LocalProtocolError, match="has left"):
+            await keys(a).flush()
+        await a.join([b.local.address])
+        assert await write(a, "second") == ()
+        assert keys(b).get("second") == b"v"
+        assert "flush skips" not in caplog.text
+
+
+@pytest.mark.long
+async def test_a_blocked_peer_is_skipped_only_while_this_member_is_in_the_cluster(gossip_network):
+    async with gossip_network.clusters("a", "b", "c") as (a, b, _):
+        with gossip_network.firewall(target="c", datagrams=True):
+            assert await write(a, "first") == ("c",)
+            await a.leave()
+            assert a._driver.expiring.skipped() == []
+            await a.join([b.local.address])
+            assert await write(a, "second", timeout=60) == ("c",)
+            assert a._driver.expiring.skipped() == ["c"]
+
+
+@pytest.mark.long
+async def test_a_blocked_peer_stays_skipped_when_another_peer_leaves(gossip_network):
+    async with gossip_network.clusters("a", "b", "c") as (a, b, _):
+        with gossip_network.firewall(target="c", datagrams=True):
+            assert await write(a, "first") == ("c",)
+            await b.leave()
+            await a.wait_member("b", state=MemberState.LEFT)
+            assert a._driver.expiring.skipped() == ["c"]
+
+
+def test_a_peer_that_owes_nothing_is_not_awaited_after_a_leave():
+    patience = Patience(0)
+    patience.settle()
+    patience.forgive(1)
+    assert patience.awaited_since == math.inf
 
 
 @pytest.mark.parametrize(("seconds", "error"), [("1", TypeError), (math.nan, ValueError)])

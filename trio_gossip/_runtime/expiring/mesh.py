@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
-from trio_gossip._model.events import MemberFailed, MemberJoined
+from trio_gossip._model.events import MemberFailed, MemberJoined, MemberLeft
 from trio_gossip._model.members import MemberState
 from trio_gossip._runtime.expiring.key_wait import KeyWait, remark_on_peers
 from trio_gossip._runtime.expiring.skipping import skip_stalled_peers
@@ -323,7 +323,13 @@ class Mesh(Feature):
     def member_changed(self, event: MemberEvent) -> None:
         """Wait for the keys of a cluster that this member is new to, and follow its peers."""
         member = event.member
-        is_active_peer = member.is_active and member.name != self._host.engine.local.name
+        is_local = member.name == self._host.engine.local.name
+        if is_local and isinstance(event, MemberLeft | MemberJoined):
+            # A member that has left blames no peer, and its time away counts against none.
+            for sender in self.senders.values():
+                sender.patience.forgive(self.running_time())
+
+        is_active_peer = member.is_active and not is_local
         if is_active_peer:
             self.has_warned_alone = False
         if is_active_peer and supports(member, EXPIRING_IN_USE):

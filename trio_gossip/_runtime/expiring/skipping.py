@@ -29,6 +29,8 @@ def skip_stalled_peers(host: Host, senders: Collection[Sender], now: float) -> f
     Returns:
         The seconds after which the next peer may have to be skipped.
     """
+    if host.engine.is_leaving:
+        return math.inf  # healthy peers refuse the connections of a member that has left
     seconds = math.inf
     for sender in senders:
         left = sender.patience.awaited_since + host.config.floor_stalled - now

@@ -8,8 +8,8 @@ To learn that its writes have arrived, the sender sends a numbered *mark* after 
 receiver acknowledges. A mark may have to wait behind megabytes, so the receiver says meanwhile that
 it is at work. ``docs/wire_services.rst`` has the format.
 
-Writes may outrun the link. They then wait in a *backlog*, which keeps each key once, and they leave
-half of the link to a running comparison. So neither a mark nor a comparison waits without end.
+Writes may outrun the link. They then wait in a *backlog*, which keeps each key once, and they take
+turns with a running comparison. So neither a mark nor a comparison waits without end.
 """
 
 from __future__ import annotations

@@ -53,6 +53,11 @@ class Patience:
         self.standing = PeerStanding.AWAITED
         self._since = now
 
+    def forgive(self, now: float) -> None:
+        """Forget for how long the peer has been silent. It still owes what it owed."""
+        if self.standing is not PeerStanding.SETTLED:
+            self.renew(now)
+
     def settle(self) -> None:
         """Record that the peer owes nothing."""
         self.standing = PeerStanding.SETTLED
