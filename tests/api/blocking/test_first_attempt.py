@@ -95,3 +95,15 @@ async def test_a_cancelled_call_is_done_only_when_its_task_has_ended(gossip_netw
         await gossip_network.run_for(0.1)
         assert was_done == [False]
         assert call.future.done()
+
+
+async def test_a_call_is_forgotten_however_it_ends(gossip_network, bridge):
+    async with gossip_network.cluster("a") as a:
+        a.answers("echo")(echo)
+        a.answers("hang")(hang)
+        DirectAsk(a, "a", "echo").start(bridge)
+        DirectAsk(a, "a", "").start(bridge)
+        DirectAsk(a, "a", "hang", timeout=0.1).start(bridge)
+        DirectAsk(a, "a", "hang").start(bridge).cancel()
+        await gossip_network.run_for(0.5)
+        assert not a._driver.rpc_client.stop_callbacks

@@ -11,8 +11,11 @@ from tests.runtime.rpc.scripts import Script, after, hang, refused, unreachable
 from trio_gossip import AnswerError, CallTimeoutError, PeerUnreachableError, QuestionRefusedError
 from trio_gossip._runtime.jobs.ownership import PREFERRED_MAX
 from trio_gossip._runtime.rpc.balancer import RETRY_SECONDS, Balancer
+from trio_gossip._runtime.rpc.client import SLOW_DIAL_SECONDS
 from trio_gossip._runtime.rpc.deadlines import Deadline
 from trio_gossip._runtime.rpc.outliers import ERRORS_TOLERATED
+from trio_gossip.codec.messages import ServiceAnswer
+from trio_gossip.services._rpc.channel import encode_life
 
 BUSY = refused("busy")
 
@@ -64,8 +67,40 @@ async def test_members_without_a_connection_take_turns(client, autojump_clock):
     assert "".join(script.asked) == "bcd" * 3
 
 
-async def test_a_call_by_name_uses_up_the_turn_of_its_member(client, autojump_clock):
+async def accept_last_dial(host):
+    await wait_all_tasks_blocked()
+    await host.dialled[-1].send(ServiceAnswer(encode_life(1)))
+
+
+async def test_a_member_comes_after_a_busier_one_only_while_its_dial_hangs(
+    host, client, autojump_clock
+):
+    script = Script(b=[b"b"], c=[b"c"])
+    for _ in range(2):
+        client.start_call(member("c"), "work", b"", print)
+    await accept_last_dial(host)
+    client.start_call(member("b"), "work", b"", print)
+    assert await balancer(client, script).ask_now() == b"b"
+    await trio.sleep(SLOW_DIAL_SECONDS)
+    assert await balancer(client, script).ask_now() == b"c"
+    await accept_last_dial(host)
+    assert await balancer(client, script).ask_now() == b"b"
+
+
+async def test_a_member_whose_dial_has_outlasted_its_calls_is_the_last_resort(
+    client, autojump_clock
+):
     cancel = client.start_call(member("b"), "work", b"", print)
+    cancel()
+    client.outliers.record_turn("c", client.next_serial())
+    script = Script(b=[b"b"], c=[BUSY])
+    await balancer(client, script).ask_now()
+    assert script.asked == ["c", "b"]
+
+
+async def test_a_call_by_name_uses_up_the_turn_of_its_member(host, client, autojump_clock):
+    cancel = client.start_call(member("b"), "work", b"", print)
+    await accept_last_dial(host)
     cancel()
     assert await balancer(client, Script(b=[b"b"], c=[b"c"])).ask_now() == b"c"
 

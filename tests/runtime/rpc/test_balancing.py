@@ -125,14 +125,18 @@ async def count_slow_calls(caller, count, *, pause=0.0, **options):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("options", [{}, {"wait": True}, {"timeout": 1}], ids=str)
-async def test_a_live_member_with_a_blocked_port_is_avoided_until_it_opens(gossip_network, options):
+@pytest.mark.parametrize(
+    ("options", "slow_calls"), [({}, 3), ({"wait": True}, 3), ({"timeout": 1}, 1)], ids=str
+)
+async def test_a_live_member_with_a_blocked_port_is_avoided_until_it_opens(
+    gossip_network, options, slow_calls
+):
     async with gossip_network.clusters(*"abc", tags=WORKER) as (a, b, c):
         serve(a, seconds=0.0)
         serve(b, seconds=0.0)
         at_c = serve(c, seconds=0.0)
         with gossip_network.firewall(datagrams=True, target="c"):
-            assert await count_slow_calls(a, 30, **options) == 3
+            assert await count_slow_calls(a, 30, **options) == slow_calls
             assert a.member("c").state == "alive"
         await trio.sleep(AVOID_SECONDS_MAX)
         at_c.clear()
@@ -150,3 +154,21 @@ async def test_a_blocked_member_waits_for_its_turn_if_calls_outlast_its_penalty(
             serve(each, seconds=0.0)
         gossip_network.firewall(datagrams=True, target="c")
         assert await count_slow_calls(members[0], 12, pause=11, **options) <= 3
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("wait", [False, True])
+@pytest.mark.parametrize("patience", [0.05, 1])
+async def test_a_hanging_dial_costs_only_one_call_under_a_cancel_scope(
+    gossip_network, patience, wait
+):
+    async with gossip_network.clusters(*"abc", tags=WORKER) as members:
+        for worker in members:
+            serve(worker, seconds=0.0)
+        gossip_network.firewall(datagrams=True, target="c")
+        scopes = []
+        for _ in range(30):
+            with trio.move_on_after(patience) as scope:
+                await members[0].ask_any(WORKER, "work", wait=wait)
+            scopes.append(scope)
+        assert sum(scope.cancelled_caught for scope in scopes) == 1
