@@ -61,7 +61,8 @@ def built(tmp_path_factory: pytest.TempPathFactory) -> Built:
         shutil.copyfile(path, copy)
     sdist = build("sdist", tree, folder)
     with tarfile.open(sdist) as archive:
-        archive.extractall(folder, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
+        archive.extractall(folder)
     unpacked = folder / sdist.name.removesuffix(".tar.gz")
     return Built(sdist, build("wheel", unpacked, folder), unpacked)
 

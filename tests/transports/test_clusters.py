@@ -5,7 +5,7 @@ from contextlib import suppress
 import pytest
 import trio
 
-from tests.runtime.world import soon, until
+from tests.runtime.world import PATIENCE, soon, until
 from tests.transports.encrypted_helpers import K1, K2, K3, rotated, sealing
 from tests.transports.recorded_cluster import recorded_cluster
 from tests.transports.sockets.helpers import LOOPBACK
@@ -107,7 +107,9 @@ async def test_a_cluster_on_sockets_delivers_messages_and_detects_a_crash(wrap):
     async with recorded_cluster() as made:
         inner = [await open_socket_transport(LOOPBACK, 0) for _ in range(3)]
         for name, each in zip("abc", inner, strict=True):
-            await made.start(name, wrap(each, name), config=Config.local(name=name))
+            # On a busy machine, this process can stand still for the profile's whole timeout.
+            config = Config.local(name=name, stream_timeout=PATIENCE)
+            await made.start(name, wrap(each, name), config=config)
         await made.agreed()
         await send_each_kind(made)
         await made.kill("c")

@@ -1,6 +1,7 @@
 """Jobs of programs on asyncio, in virtual time, and in threads."""
 
 import asyncio
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -34,10 +35,31 @@ async def clean_up_slowly(steps):
         steps.append("cleaned up")
 
 
+async def clean_up_with_wait_for(steps):
+    try:
+        await asyncio.Event().wait()
+    finally:
+        with suppress(TimeoutError):
+            await asyncio.wait_for(asyncio.Event().wait(), 2)
+        await asyncio.sleep(3)
+        steps.append("cleaned up")
+
+
+needs_timeout_in_cleanup = pytest.mark.skipif(
+    sys.version_info < (3, 11, 3),
+    reason="before Python 3.11.3, asyncio.timeout raises CancelledError in a cancelled task",
+)
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("function", "seconds", "expected"),
-    [(swallow_once, 1, []), (swallow_in_a_child, 30, []), (clean_up_slowly, 5, ["cleaned up"])],
+    [
+        (swallow_once, 1, []),
+        (swallow_in_a_child, 30, []),
+        pytest.param(clean_up_slowly, 5, ["cleaned up"], marks=needs_timeout_in_cleanup),
+        (clean_up_with_wait_for, 5, ["cleaned up"]),
+    ],
 )
 def test_a_swallowed_cancellation_is_repeated_but_a_clean_up_is_not_cut(
     function, seconds, expected

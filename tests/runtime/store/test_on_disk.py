@@ -175,7 +175,8 @@ import os, subprocess, sys, time
 from trio_gossip import start_member
 folder, cause = sys.argv[1:]
 def mount(*options):
-    subprocess.run(["mount", *options, folder], check=True)
+    # Without a source, a remount repeats the option uid=, which is not valid in this namespace.
+    subprocess.run(["mount", *options, "tmpfs", folder], check=True)
 def start(name="gossip.db"):
     return start_member("a", "127.0.0.1:0", store=f"{folder}/{name}", leave_linger=0)
 def wait_until(condition):
@@ -183,7 +184,7 @@ def wait_until(condition):
         time.sleep(0.01)  # no event reports trouble
 def is_failing():
     return (cluster.trouble() or "-")[0] == "not saving"
-mount("-t", "tmpfs", "-o", "size=1m", "tmpfs")
+mount("-t", "tmpfs", "-o", "size=1m")
 with start() as cluster:
     cluster.shared.set("early", b"1")
 if cause == "full":

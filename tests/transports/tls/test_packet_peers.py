@@ -258,8 +258,19 @@ def drop_inbound(stream):
     )
 
 
+@pytest.fixture
+def _tcp_filters():
+    """Skip the test if the kernel does not let this user filter a TCP socket."""
+    with socket.socket() as trial:
+        try:
+            drop_inbound(trial)
+        except PermissionError:
+            pytest.skip("needs root on this kernel, to attach a filter to a TCP socket")
+
+
 @pytest.mark.long
 @needs_linux
+@pytest.mark.usefixtures("_tcp_filters")
 async def test_a_blackholed_connection_is_soon_replaced(monkeypatch):
     """The kernel buffers megabytes and retransmits them with backoff for 15 minutes.
 
