@@ -41,6 +41,9 @@ class ScriptedEngine:
     def set_lease(self, *, is_held):
         """Withhold nothing, since no failure is gossiped."""
 
+    def repeat_suspicions(self):
+        """Repeat nothing, since nobody is suspected."""
+
     def add_capability(self, capability):
         """Tell nobody, since the peers are scripted."""
 

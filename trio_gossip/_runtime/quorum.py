@@ -87,8 +87,12 @@ class Quorum(Feature):
         if host.stopped:
             return
         self._sync_peers()
+        was_restoring = self._lease.phase is LeasePhase.RESTORING
         steps = self._lease.advance(trio.current_time())
         host.turn(host.engine.set_lease, is_held=self._lease.phase is LeasePhase.HELD)
+        if self._lease.phase is LeasePhase.RESTORING and not was_restoring:
+            # The refutations must arrive before the lease, or the first flushes would omit members.
+            host.turn(host.engine.repeat_suspicions)
         if steps.witnesses is not None:
             # The other holds come first, or the member would be ready for a moment with old data.
             self._catch_up(steps.witnesses)

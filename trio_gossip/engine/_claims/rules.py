@@ -377,13 +377,19 @@ class Claims:
 
     def end_lapse(self) -> None:
         """Report failures again, except those that rest on silence during the lapse."""
+        self._context.withheld.end_lapse(self._accused_members())
+        self.repeat_suspicions()
+
+    def repeat_suspicions(self) -> None:
+        """Gossip a suspicion of each member that is suspect or has failed here."""
         context = self._context
-        # A private suspect is shown as alive. It is probed again before anybody accuses it.
-        members = (self.policy.shown(entry.member) for entry in context.table)
-        states = (MemberState.SUSPECT, MemberState.FAILED)
-        accused = [member for member in members if member.state in states]
-        context.withheld.end_lapse(accused)
         # The partition has swallowed the gossip of these suspicions. A member beyond a link that
         # stays cut could not refute, and ``flush`` would leave it out once it has failed here.
-        for member in accused:
+        for member in self._accused_members():
             context.enqueue_broadcast(Suspect(member.incarnation, member.name, context.name))
+
+    def _accused_members(self) -> list[Member]:
+        # A private suspect is shown as alive. It is probed again before anybody accuses it.
+        members = (self.policy.shown(entry.member) for entry in self._context.table)
+        states = (MemberState.SUSPECT, MemberState.FAILED)
+        return [member for member in members if member.state in states]
