@@ -142,3 +142,18 @@ def test_a_member_of_0_8_is_the_referee(site, tmp_path):
     near = [site.start("b", "two.test", quorum=["one.test"]), referee]
     far = [site.start(name, "three.test", quorum=["one.test"]) for name in ("c", "d")]
     check_split(site, near, far)
+
+
+def test_members_of_0_9_and_of_today_share_a_quorum(site, tmp_path):
+    """Each version needs the other's vote during the split, and both are on the far side."""
+    old = unpack("0.9", tmp_path / "old")
+    quorum = list(ADDRESSES)
+    near = [
+        site.start("a", "one.test", quorum=quorum),
+        site.start("b", "two.test", quorum=quorum, code=old),
+    ]
+    far = [
+        site.start("c", "three.test", quorum=quorum, code=old),
+        site.start("d", "three.test", quorum=quorum),
+    ]
+    check_split(site, near, far)

@@ -4,8 +4,8 @@ A history has three listed hosts, two, or a referee and a second host, each with
 It may have an unlisted host too, 5 % loss, and a wall clock that is a little wrong. It begins with
 a cold start, and then plays one scene, in which the members write, flush and call each other.
 
-For counts: ``python -m tests.runtime.quorum.histories FIRST COUNT [SCENE]``. A count of 1 prints
-the story.
+For counts: ``python -m tests.runtime.quorum.histories FIRST COUNT [SCENE [DETECTOR]]``. A count of
+1 prints the story.
 """
 
 import gc
@@ -16,7 +16,7 @@ import sys
 import time
 from collections import Counter
 from contextlib import ExitStack, contextmanager, suppress
-from itertools import count
+from itertools import count, permutations, product
 
 import trio
 
@@ -42,11 +42,25 @@ SCENES = {
     "kill": 1,
     "cut_link": 1,
     "wrong_clock": 1,
+    "failed_lookups": 2,
+    "reused_address": 1,
+    "slow_links": 1,
+    "congested_healing": 2,
+    "partial_healing": 2,
 }
 """The weight of each scene."""
+NEED_THREE_LISTED = {"cut_link", "reused_address", "partial_healing"}
 TAG = {"role": "web"}
-SERVES_WITHIN = 15
-"""Seconds within which the side with the quorum serves again, and all do after a repair."""
+SERVES_WITHIN = {"evidence": 15, "memberlist": 45}
+"""For each detector, the seconds within which the side with the quorum serves again, and all do
+after a repair. With memberlist's rules, a suspicion that nobody confirms lasts for 24 s.
+"""
+LOOKED_UP_WITHIN = 31
+"""Seconds within which each member has looked up each listed name."""
+PROMPT_ROUND_TRIPS = [0.6, 0.9, 1.2]
+"""Seconds after which an ack still counts, although its probe has timed out."""
+LATE_ROUND_TRIPS = [1.8, 2.4]
+"""Seconds after which an ack must not count."""
 MIN_READY = 1.5
 """Seconds between two steps of a deploy with new addresses, in which the names are looked up."""
 
@@ -60,12 +74,14 @@ class History(Judge):
         seen: What has happened, for the counts.
     """
 
-    def __init__(self, network, nursery, rng, layout):
+    def __init__(self, network, nursery, rng, layout, detector):
         super().__init__()
         self.network = network
         self.nursery = nursery
         self.rng = rng
-        self.seen = {layout}
+        self.detector = detector
+        self.serves_within = SERVES_WITHIN[detector]
+        self.seen = {layout, detector}
         self._numbers = count(1)
         self._addresses = (f"10.0.0.{number}" for number in count(1))
 
@@ -89,13 +105,16 @@ class History(Judge):
         return [each for each in self.workers if each.host in addresses]
 
     async def expect(self, what, condition):
-        self.forbid("stuck", not await until(condition, SERVES_WITHIN) and f"waited for {what}")
+        if not await until(condition, self.serves_within):
+            self.forbid("stuck", f"waited for {what}")
 
     # -- programs -----------------------------------------------------------------------
 
     async def serve(self, worker):
         seeds = list(self.hosts)
-        async with open_member(cluster="shop", join=seeds, quorum=self.listed, tags=TAG) as member:
+        async with open_member(
+            cluster="shop", join=seeds, quorum=self.listed, tags=TAG, detector=self.detector
+        ) as member:
             worker.member = member
 
             @member.answers_json("check")
@@ -114,15 +133,14 @@ class History(Judge):
     async def revoke(self, worker):
         """Write and flush, and return whether all live members have confirmed."""
         key = f"k{next(self._numbers)}"
-        began = trio.current_time()
         try:
             worker.member.shared.set(key, b"1")
             worker.revoked.set(key, b"1")
-            named = await worker.revoked.flush(self.rng.choice([1, SERVES_WITHIN]))
+            named = await worker.revoked.flush(self.rng.choice([1, self.serves_within]))
         except GossipError:
             return False
         if worker in self.workers:
-            self.judge_flush(worker, key, named, began)
+            self.judge_flush(worker, key, named)
         return not named
 
     async def ask(self, worker):
@@ -245,14 +263,18 @@ class History(Judge):
                 await trio.sleep(0.5)
         self.forbid("stuck", scope.cancelled_caught and f"{worker} does not serve")
 
-    async def split(self, seconds):
-        """Cut off one host, perhaps with the unlisted ones. Without a time, wait for service."""
+    def draw_groups(self):
+        """Return the names of one host, perhaps with the unlisted ones, and those of the rest."""
         names = list(self.hosts)
         apart = {self.rng.choice(names)}
         apart |= {name for name in names if name not in self.listed and self.rng.random() < 0.3}
         if len(apart) == len(names):
             apart.remove(names[-1])
-        groups = [sorted(apart), [name for name in names if name not in apart]]
+        return [sorted(apart), [name for name in names if name not in apart]]
+
+    async def split(self, seconds, groups=None):
+        """Part two groups of hosts, and heal the network. Without a time, wait for service."""
+        groups = groups or self.draw_groups()
         sides = [self.workers_on(*group) for group in groups]
         near = [each for side in sides if self.is_quorum(side) for each in side]
         far = [each for each in self.workers if each not in near]
@@ -270,10 +292,39 @@ class History(Judge):
             if seconds is None:
                 self.request(self.rng.choice(far))
                 if near:
-                    await self.expect_service(near, began + SERVES_WITHIN)
+                    await self.expect_service(near, began + self.serves_within)
                 await trio.sleep(self.rng.choice([0.1, 0.1, 1, 3, 8]))
         self.note("heal")
-        self.healed_at = trio.current_time()
+        for worker in far:
+            worker.is_recovering = True
+
+    @contextmanager
+    def failing_lookups(self, names):
+        """Take the name server from some hosts, whose resolver may report "no such name"."""
+        is_temporary = self.rng.random() < 0.25
+        self.note(f"lookups on {names} fail, {is_temporary=}")
+        with ExitStack() as stack:
+            for source, name in product(names, self.hosts):
+                stack.enter_context(
+                    self.network.unresolvable(
+                        name, temporary=is_temporary, source=self.hosts[source]
+                    )
+                )
+            yield
+        self.note("lookups work")
+
+    @contextmanager
+    def delaying(self, groups, round_trip):
+        """Slow down the links between two groups of hosts."""
+        self.note(f"a round trip between {groups} takes {round_trip} s")
+        with ExitStack() as stack:
+            for pair in product(*groups):
+                for source, target in permutations(self.hosts[name] for name in pair):
+                    stack.enter_context(
+                        self.network.slow(round_trip / 2, source=source, target=target)
+                    )
+            yield
+        self.note("the links are fast")
 
     async def pause(self, workers):
         seconds = self.rng.choice([0.5, 2, 3.2, 5, 8, 12])
@@ -365,7 +416,7 @@ class History(Judge):
             await self.restart_host()
             return
         await self.stop([self.rng.choice(spare)], is_crash=True)
-        await self.expect_service(self.workers, trio.current_time() + SERVES_WITHIN)
+        await self.expect_service(self.workers, trio.current_time() + self.serves_within)
         await trio.sleep(STOPS_WITHIN)
 
     async def cut_link(self):
@@ -393,6 +444,64 @@ class History(Judge):
         self.nursery.start_soon(step)
         await self.split(5)
 
+    async def failed_lookups(self):
+        """Take DNS from one host or all, which must stop nobody, and perhaps split them too."""
+        names = list(self.hosts)
+        with self.failing_lookups(self.rng.choice([names, [self.rng.choice(names)]])):
+            await trio.sleep(LOOKED_UP_WITHIN + STOPS_WITHIN)
+            if self.rng.random() < 0.5:
+                await self.split(None)
+                await self.settle()
+
+    async def reused_address(self):
+        """Give a listed host's address to a pod, which must not vote for it in a later split."""
+        removed, far, _ = self.rng.sample(self.listed, 3)
+        await self.stop(self.workers_on(removed), is_crash=False)
+        self.hosts["pod"] = self.hosts[removed]
+        self.network.set_name("pod", self.hosts["pod"])
+        await self.start("pod", 1)
+        await trio.sleep(MIN_READY)
+        # Caches have kept the name until now, so its address responds when it is deleted.
+        self.note(f"delete {removed}")
+        self.network.set_name(removed)
+        await trio.sleep(LOOKED_UP_WITHIN)
+
+        apart = [far, "pod"]
+        with self.failing_lookups(apart):
+            self.assign_address(removed)
+            await self.start(removed, 1)
+            await trio.sleep(MIN_READY)
+            await self.split(None, [apart, [name for name in self.hosts if name not in apart]])
+
+    async def slow_links(self):
+        """Delay the acks of one host, which must stop nobody, and perhaps cut those links then."""
+        groups = self.draw_groups()
+        with self.delaying(groups, self.rng.choice(PROMPT_ROUND_TRIPS)):
+            await trio.sleep(self.rng.uniform(6, 12))
+            if self.rng.random() < 0.5:
+                await self.split(None, groups)
+
+    async def congested_healing(self):
+        """Heal a long partition with links so slow that probes time out."""
+        groups = self.draw_groups()
+        await self.split(None, groups)
+        round_trip = self.rng.choice(PROMPT_ROUND_TRIPS + LATE_ROUND_TRIPS)
+        with self.delaying(groups, round_trip):
+            if round_trip in LATE_ROUND_TRIPS:
+                with self.silencing([worker for worker in self.workers if worker.is_hit]):
+                    await trio.sleep(20)
+            else:
+                await trio.sleep(20)
+
+    async def partial_healing(self):
+        """Heal a long partition, except for the link between two of three listed hosts."""
+        far, near = self.rng.sample(self.listed, 2)
+        await self.split(None, [[far], [name for name in self.hosts if name != far]])
+        self.note(f"{far} stays cut from {near}")
+        with self.network.partition(self.hosts[far], self.hosts[near]):
+            await trio.sleep(15)
+        self.note("repair")
+
     async def play(self, scene):
         self.note(f"{self.sizes}, of which {self.listed} are listed")
         if self.rng.random() < 0.3:
@@ -417,23 +526,24 @@ class History(Judge):
         await self.settle()
         await trio.sleep(1)
         await self.settle()
-        await self.expect_service(self.workers, trio.current_time() + SERVES_WITHIN)
+        await self.expect_service(self.workers, trio.current_time() + self.serves_within)
         self.workers = []  # they become unready as they stop
 
 
-def play(seed, scene=None, layout=None):
-    """Play one history, and return it. The scene and the layout are drawn unless given."""
+def play(seed, scene=None, layout=None, detector=None, kind=History):
+    """Play one history, and return it. The seed chooses whatever is not given."""
     network = GossipNetwork(seed)
     rng = random.Random(seed)
     # Both are drawn in any case, so that naming them does not change a history.
     [drawn_scene] = rng.choices(list(SCENES), SCENES.values())
     [drawn_layout] = rng.choices(list(LAYOUTS), [4, 1, 5])
     scene = scene or drawn_scene
-    layout = "three listed" if scene == "cut_link" else layout or drawn_layout
+    layout = "three listed" if scene in NEED_THREE_LISTED else layout or drawn_layout
+    detector = detector or ("memberlist" if seed % 3 == 1 else "evidence")
 
     async def main():
         async with trio.open_nursery() as nursery:
-            history = History(network, nursery, rng, layout)
+            history = kind(network, nursery, rng, layout, detector)
             await history.play(scene)
             nursery.cancel_scope.cancel()
         return history
@@ -441,7 +551,7 @@ def play(seed, scene=None, layout=None):
     return network.run(main)
 
 
-def main(first, number, scene=None):
+def main(first, number, scene=None, detector=None):
     """Play some seeds, print each broken promise and the counts, and return whether any broke."""
     logging.getLogger().addHandler(logging.NullHandler())
     gc.freeze()  # as in the test suite, the collector leaves the modules alone
@@ -450,7 +560,7 @@ def main(first, number, scene=None):
     began = time.process_time()
     for played, seed in enumerate(range(first, first + number), 1):
         try:
-            history = play(seed, scene)
+            history = play(seed, scene, detector=detector)
         except Exception as error:
             error.add_note(f"in the history with seed {seed}")
             raise

@@ -1,11 +1,13 @@
 """One bug for each rule of the setting ``quorum``, to show that the histories notice it."""
 
+from trio_gossip._runtime import quorum
 from trio_gossip._runtime.driver import Driver
 from trio_gossip._runtime.expiring.maps import ExpiringMaps
 from trio_gossip._runtime.jobs.runners import Runners
 from trio_gossip._runtime.readiness import Hold, Readiness
 from trio_gossip._runtime.rpc.client import RpcClient
 from trio_gossip._runtime.state.hold import StateHold
+from trio_gossip.engine._claims.revival import RevivalCheck
 from trio_gossip.services._quorum import lease
 from trio_gossip.services._quorum.lease import Lease
 from trio_gossip.services._quorum.roll_call import RollCall
@@ -53,6 +55,22 @@ def last_candidate_serves(patch):
 def last_member_never_gives_up(patch):
     advance = RollCall.advance
     patch.setattr(RollCall, "advance", lambda call, now, may_run: advance(call, now, may_run=False))
+
+
+def deleted_name_keeps_its_vote(patch):
+    patch.setattr(quorum, "is_temporary", lambda _: True)
+
+
+def late_acks_are_dropped(patch):
+    patch.setattr(lease, "ACK_SECONDS", 0)
+
+
+def every_ack_counts(patch):
+    patch.setattr(lease, "ACK_SECONDS", 10)
+
+
+def no_indirect_revival(patch):
+    patch.setattr(RevivalCheck, "_ping_indirect", lambda *_: None)
 
 
 def minority_counts_as_majority(patch):

@@ -7,7 +7,8 @@
   returned without naming it.
 - ``stale state``: it also has the shared keys that all serving members had while it had no lease.
 - ``two runners``: a singleton runs on one member at a time.
-- ``unready``: a fault makes only the members unready that it hits.
+- ``unready``: a fault makes only the members unready that it hits. So a ready member stays ready
+  while a majority acks promptly: without DNS, over slow links, and once it is back from a split.
 - ``stuck``: the side with the quorum serves during a partition, and all members do after a fault.
 
 The members of :class:`Excuse` are the only exceptions.
@@ -26,15 +27,12 @@ STOPS_WITHIN = 3.05
 """Seconds after which a lease has ended. They are not taken from the code that is being tested."""
 BLINK = 0.1
 """Seconds for which a resumed runner may run on."""
-VERDICT_SECONDS = 5
-"""Seconds after a healing within which the far side's verdicts have spread."""
 TTL = 7 * 86_400
 
 
 class Excuse(Enum):
     """A known exception to the promises."""
 
-    HEALING_VERDICT = "a healing has brought the far side's verdict on a healthy member"
     PAUSED_RUNNER = "a paused runner runs on until it is cancelled"
     REFEREE_AWAY = "the referee is a single point of failure"
     DATA_LOST = "all members have restarted without data"
@@ -47,10 +45,10 @@ class Worker:
     Attributes:
         member: None until the program has opened it.
         is_hit: Whether the fault of this scene may make it unready.
+        is_recovering: Whether that fault is over, so that it must stay ready once it is.
         silenced: The start and the end of the latest time in which it was outvoted or paused.
         lacked_keys: The flushed expiring keys that it has not been seen to have.
         lacked_state: The shared keys that it must have when it is next ready.
-        failures: When it has last taken each name for failed.
     """
 
     name: str
@@ -58,11 +56,11 @@ class Worker:
     member: object = None
     was_ready: bool = False
     is_hit: bool = False
+    is_recovering: bool = False
     is_paused: bool = False
     silenced: tuple = (math.inf, math.inf)
     lacked_keys: set = attrs.Factory(set)
     lacked_state: set = attrs.Factory(set)
-    failures: dict = attrs.Factory(dict)
 
     @property
     def revoked(self):
@@ -104,7 +102,6 @@ class Judge:
         self.workers = []
         self.flushed = set()
         self.runners = []
-        self.healed_at = -math.inf
         self.is_referee_away = False
         self.broken = set()
         self.excused = Counter()
@@ -130,17 +127,6 @@ class Judge:
             async for event in events:
                 if isinstance(event, MemberFailed):
                     self.note(f"{worker} takes {event.member.name} for failed ({event.reason})")
-                    worker.failures[event.member.name] = trio.current_time()
-
-    def has_healing_verdict(self, worker, other, since):
-        """Return whether a healing has made a worker drop one that is within its reach."""
-        failed_at = worker.failures.get(other.name, -math.inf)
-        entry = worker.member.member(other.name)
-        if failed_at == -math.inf and entry is not None and not entry.is_active:
-            failed_at = trio.current_time()  # the event of this instant has not been read yet
-        is_after_healing = self.healed_at <= failed_at <= self.healed_at + VERDICT_SECONDS
-        is_in_force = failed_at >= since or not worker.knows(other)
-        return self.healed_at > -math.inf and is_after_healing and is_in_force
 
     def judge_readiness(self, worker):
         """Judge a change of a worker's readiness, and return whether it has just become ready."""
@@ -152,6 +138,9 @@ class Judge:
             self.checked["returns to readiness"] += 1
             self.forbid("unstopped", worker.must_have_stopped and worker)
             self.judge_data(worker, "just ready")
+            if worker.is_recovering:
+                worker.is_recovering = False
+                worker.is_hit = False
             return True
 
         text = f"{worker} is unready: {worker.member._driver.readiness.cause}"
@@ -178,7 +167,7 @@ class Judge:
         worker.lacked_keys.clear()
         worker.lacked_state.clear()
 
-    def judge_flush(self, writer, key, named, began):
+    def judge_flush(self, writer, key, named):
         self.note(f"{writer} has flushed {key}, and names {named}")
         self.checked["flushes"] += 1
         self.forbid("confirmed", writer.must_have_stopped and writer)
@@ -186,10 +175,6 @@ class Judge:
             self.flushed.add(key)
         for worker in self.workers:
             if worker.name in named:
-                continue
-            is_stale = worker.is_ready and worker.revoked.get(key) is None
-            if is_stale and self.has_healing_verdict(writer, worker, began):
-                self.excuse(Excuse.HEALING_VERDICT, f"{worker} lacks {key}")
                 continue
             worker.lacked_keys.add(key)
             if worker.is_ready:
@@ -236,8 +221,6 @@ class Judge:
         text = f"{worker} beside {other}"
         if other.is_paused and other.must_have_stopped:
             self.excuse(Excuse.PAUSED_RUNNER, text)
-        elif self.has_healing_verdict(worker, other, trio.current_time() - BLINK):
-            self.excuse(Excuse.HEALING_VERDICT, text)
         else:
             self.forbid("two runners", text)
 

@@ -3,7 +3,8 @@
 import pytest
 
 from tests.runtime.quorum import planted_bugs
-from tests.runtime.quorum.histories import play
+from tests.runtime.quorum.histories import SERVES_WITHIN, play
+from tests.runtime.quorum.shifting import play_shifting
 
 CATCHES = [
     (planted_bugs.lease_too_long, 0, "long_partition", "referee", "unstopped"),
@@ -16,6 +17,10 @@ CATCHES = [
     (planted_bugs.last_candidate_serves, 0, "long_partition", "referee", "answered"),
     (planted_bugs.last_member_never_gives_up, 0, "long_partition", "referee", "stuck"),
     (planted_bugs.minority_counts_as_majority, 0, "long_partition", "three listed", "unstopped"),
+    (planted_bugs.deleted_name_keeps_its_vote, 0, "reused_address", "three listed", "unstopped"),
+    (planted_bugs.late_acks_are_dropped, 0, "slow_links", "referee", "unready"),
+    (planted_bugs.every_ack_counts, 0, "congested_healing", "referee", "unstopped"),
+    (planted_bugs.no_indirect_revival, 0, "partial_healing", "three listed", "stale"),
 ]
 """Each bug, the seed, scene and layout of a history that catches it, and the promise it breaks."""
 
@@ -35,11 +40,36 @@ def test_a_history_catches_a_planted_bug(monkeypatch, plant, seed, scene, layout
     # Some bugs need a rare order of events, which any change of the product's timing reshuffles.
     # The listed seed then only saves the search.
     seeds = range(seed, seed + SEEDS_SEARCHED)
-    assert any(promise in play(other, scene, layout).broken for other in seeds)
+    assert any(promise in play(other, scene, layout, "evidence").broken for other in seeds)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(("seed", "scene", "layout"), sorted({row[1:4] for row in CATCHES}))
 def test_those_histories_keep_the_promises_without_a_bug(seed, scene, layout):
-    history = play(seed, scene, layout)
+    history = play(seed, scene, layout, "evidence")
+    assert not history.broken, "\n".join(history.story)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("detector", SERVES_WITHIN)
+@pytest.mark.parametrize(
+    "scene",
+    ["failed_lookups", "reused_address", "slow_links", "congested_healing", "partial_healing"],
+)
+def test_both_detectors_keep_the_promises_with_faulty_names_and_links(scene, detector):
+    history = play(2, scene, detector=detector)
+    assert not history.broken, "\n".join(history.story)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("detector", SERVES_WITHIN)
+def test_no_cut_off_member_outlives_its_lease_while_a_partition_shifts(detector):
+    history = play_shifting(0, detector)
+    assert history.broken <= {"stale", "stale state", "two runners"}, "\n".join(history.story)
+
+
+@pytest.mark.long
+def test_the_first_flush_after_a_partial_healing_omits_no_ready_member():
+    """Here a suspicion from the partition expires just before the lease returns."""
+    history = play(25, "partial_healing", detector="memberlist")
     assert not history.broken, "\n".join(history.story)
