@@ -11,6 +11,7 @@ import yaml
 
 from tests.project.files import ROOT
 
+DASHBOARD = ROOT / "docs" / "grafana.json"
 RULES = ROOT / "docs" / "deploy" / "alerts.yaml"
 
 needs_prometheus = pytest.mark.skipif(
@@ -30,7 +31,7 @@ def check_rules(folder, series, **tests):
 
 def panel(title):
     """Return the dashboard's panel with this title."""
-    panels = json.loads((ROOT / "docs" / "grafana.json").read_text())["panels"]
+    panels = json.loads(DASHBOARD.read_text())["panels"]
     (found,) = (each for each in panels if each["title"] == title)
     return found
 
@@ -38,7 +39,10 @@ def panel(title):
 def panel_query(title):
     """Return a panel's only query, with Grafana's variables filled in."""
     (target,) = panel(title)["targets"]
-    return target["expr"].replace("$instance", ".*").replace("$__rate_interval", "5m")
+    variables = json.loads(DASHBOARD.read_text())["templating"]["list"]
+    # Without this value, "All" would mean only the instances that have metrics in the time range.
+    (everything,) = (each["allValue"] for each in variables if each["name"] == "instance")
+    return target["expr"].replace("$instance", everything).replace("$__rate_interval", "5m")
 
 
 def expect(query, minute, label_sets):

@@ -103,6 +103,11 @@ async def changed_model(network, web, workers):
     await keep_calling(lambda: web.ask_any(WORKERS, Call("render", str, int), "one"))
 
 
+async def changed_response(network, web, workers):
+    serve(workers, answer)
+    await keep_calling(lambda: web.ask_any(WORKERS, Call("render", int, list[int]), 1))
+
+
 async def one_worker_fails(network, web, workers):
     serve(workers[:1], fail)
     serve(workers[1:], answer)
@@ -232,6 +237,7 @@ SITUATIONS = [
     (hang_with_a_cancel_scope, [UNANSWERED], [NO_ANSWER]),
     (hang_with_a_timeout, [UNANSWERED, FAILING], [NO_ANSWER, HIGH_ERROR_SHARE]),
     (changed_model, [UNANSWERED, FAILING], [NO_ANSWER, HIGH_ERROR_SHARE]),
+    (changed_response, [FAILING], [HIGH_ERROR_SHARE]),
     (one_worker_fails, [MEMBER_FAILS], [EVERY_CALL_FAILS]),
     (one_worker_hangs, [MEMBER_FAILS], [EVERY_CALL_FAILS]),
     (hang_without_a_timeout, [], [NO_PROBLEMS]),

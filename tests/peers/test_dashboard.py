@@ -27,6 +27,14 @@ def calls(name, **per_minute):
     }
 
 
+def views(alive):
+    """Return the series of three members, of which the first sees this many as alive."""
+    series = {f'isolated{{member="{name}"}}': "0x10" for name in "abc"}
+    for name, values in {"a": alive, "b": "3x10", "c": "3x10"}.items():
+        series[f'members{{state="alive",member="{name}"}}'] = values
+    return series
+
+
 # Each case: ten minutes of some series, and the problems that the panel then shows.
 CASES = [
     ({'trouble{kind="slow",member="a"}': "0x10", 'ready{member="a"}': "1x10"}, []),
@@ -64,6 +72,20 @@ CASES = [
     ({'gone_timestamp_seconds{name="b",state="left"}': "5x10"}, []),
     ({'members{state="suspect"}': "1x10"}, ["suspect members"]),
     ({'members{state="suspect"}': "0x10"}, []),
+    (views("2x10"), ["split cluster"]),
+    (views("3x7 2 3 2"), []),  # in a deploy, some scrapes precede a join and others follow it
+    ({'topic_failing{topic="news",reason="invalid"}': "1x10"}, ["failing topic news"]),
+    (
+        {f'topic_failing{{topic="{name}",reason="unreachable"}}': "1x10" for name in "xy"},
+        ["topics have an unreachable publisher on"],
+    ),
+    (
+        {
+            'job_overdue_seconds{key="mail",tag="east"}': "60x10",
+            'job_overdue_seconds{key="mail",tag="west"}': "0x10",
+        },
+        ["alert GossipJobOverdue"],
+    ),
 ]
 
 
@@ -99,6 +121,17 @@ def test_the_first_panel_names_an_instance_that_cannot_be_scraped(tmp_path):
         f'{PREFIX}ready{{instance="a:7980"}}': "1x10",
     }
     check_first_panel(tmp_path, inputs(series, prefix=""), ["cannot scrape b:7980"])
+
+
+def test_one_alert_names_the_failing_topics(tmp_path):
+    series = {f'topic_failing{{topic="{name}",reason="invalid"}}': "1x10" for name in "xy"}
+    summary = "Subscribers keep missing messages (invalid), and their logs name the publisher."
+    alert = {
+        "exp_labels": {"reason": "invalid", "severity": "warning"},
+        "exp_annotations": {"summary": f"{summary} Topics: x y."},
+    }
+    test = {"eval_time": "2m", "alertname": "GossipTopicFailing", "exp_alerts": [alert]}
+    check_rules(tmp_path, inputs(series), alert_rule_test=[test])
 
 
 def check_encryption(folder, series, text):

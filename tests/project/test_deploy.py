@@ -34,6 +34,7 @@ from trio_gossip import Config, open_cluster, open_member
 from trio_gossip.cli.agent.agent import PRINTING_SECONDS
 from trio_gossip.cli.commands import commands
 from trio_gossip.metrics import PREFIX, ClusterCollector
+from trio_gossip.services._topics.outages import FailingTopic
 from trio_gossip_transports import MemoryNetwork
 
 DOCS = ROOT / "docs"
@@ -342,6 +343,19 @@ async def metrics_with_jobs():
     return {name: labels for name, labels in found.items() if name.startswith(f"{PREFIX}job_")}
 
 
+async def metrics_with_failing_topics():
+    registry = CollectorRegistry()
+    failing = [FailingTopic("news", reason, "b") for reason in ("invalid", "unreachable")]
+    async with (
+        MemoryNetwork().transport("a") as transport,
+        open_cluster(Config.local(name="a"), transport) as a,
+    ):
+        registry.register(ClusterCollector(a))
+        a._driver.topics.load().failing_topics = lambda: failing  # real ones take half a minute
+        found = exposed(generate_latest(registry).decode())
+    return {name: labels for name, labels in found.items() if "topic" in labels}
+
+
 async def metrics_with_a_map_and_a_call():
     registry = CollectorRegistry()
     async with (
@@ -379,7 +393,7 @@ async def test_an_agent_exposes_the_metrics_used_by_the_alerts_and_dashboard(
             while dropped not in known:
                 known = exposed(await in_thread(read, json.loads(info.stdout)["http"] + "metrics"))
     known |= await metrics_with_a_failed_member() | await metrics_with_jobs()
-    known |= await metrics_with_a_map_and_a_call()
+    known |= await metrics_with_a_map_and_a_call() | await metrics_with_failing_topics()
     for query, shown in queries():
         labels = {"instance", "job"}
         for name, chosen in re.findall(rf"({PREFIX}\w+)(?:{{(.+?)}})?", query):

@@ -1,4 +1,4 @@
-"""Workers of 0.8 and of today's code on one HTTP address read each other's figures."""
+"""Workers of old versions and of today's code on one HTTP address read each other's figures."""
 
 import json
 import os
@@ -25,6 +25,11 @@ name, http = sys.argv[1:]
 with trio_gossip.start_member(name, "127.0.0.1:0", http=http) as member:
     member.answers_json("echo")(lambda value: value)
     member.ask_json(name, "echo", 1)
+    if name == "unfit":
+        try:
+            member.ask(name, trio_gossip.Call("echo", str, int), "text")
+        except trio_gossip.AnswerError:
+            pass
     print(trio_gossip.__file__, flush=True)
     sys.stdin.read()
 """
@@ -67,3 +72,12 @@ def test_either_version_serves_the_figures_of_both(names, tmp_path):
     assert [row["is_failing"] for row in table["calls"]] == [False, False]
     for row in table["calls"]:
         assert sum(period["calls"] for period in row["history"]) == 2
+
+
+@pytest.mark.parametrize("version", ["0.8", "0.9"])
+def test_an_old_worker_shows_the_unfit_responses_of_a_new_one(version, tmp_path):
+    http = f"127.0.0.1:{lasting_port()}"
+    with worker("old", unpack(version, tmp_path), http), worker("unfit", ROOT, http):
+        made, served = table_of_two_workers(http)["calls"]
+    assert (made["is_failing"], made["last_error"]) == (True, "response does not fit")
+    assert not served["is_failing"]

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from trio_gossip.services._quorum.mismatches import Mismatch
     from trio_gossip.services._rpc.figures import CallFigures
     from trio_gossip.services._rpc.tally import CallTotals
+    from trio_gossip.services._topics.outages import FailingTopic
 
 FORGET: Final = "trio-gossip forget"
 """Name of the built-in RPC handler that removes a name from a member's list of gone members."""
@@ -292,6 +293,12 @@ class DiagnosticsMixin:
             for side in sides
             for row in side.tally.figures(side.open_streams(), now, side.open_calls())
         ]
+
+    def _failing_topics(self) -> list[FailingTopic]:
+        """Return the topics of this member's subscriptions whose gaps keep coming."""
+        self._driver.own_thread.check()
+        hub = self._driver.topics.hub
+        return [] if hub is None else hub.failing_topics()
 
     def _describe_skipped(self) -> str:
         """Return the advice for live peers that confirm no expiring keys, or an empty string."""

@@ -26,6 +26,7 @@ class _StreamReader:
         pause: Suspends the reading task or thread. It is given ``Inlet.wait``, registers a wake-up
             callback with that method, and returns once the inlet has called the callback.
         cancel: Cancels the call.
+        on_unfit: Called with the call's name if an item does not fit its type.
     """
 
     def __init__(
@@ -34,11 +35,13 @@ class _StreamReader:
         call: BaseCall[Any, Any] | None,
         pause: Callable[[Any], Any],
         cancel: Callable[[], None],
+        on_unfit: Callable[[str], None],
     ) -> None:
         self._inlet = inlet
         self._call = call
         self._pause = pause
         self._cancel = cancel
+        self._on_unfit = on_unfit
         self._batch: deque[bytes] = deque()
         self._error: Exception | None = None
         self._waiting = threading.Lock()
@@ -76,7 +79,7 @@ class _StreamReader:
         """Decode and return the next item. One that cannot be decoded ends the stream."""
         item = self._batch.popleft()
         try:
-            return self._call._load_response(item) if self._call else item
+            return self._call._load_response(item, self._on_unfit) if self._call else item
         except Exception as error:
             self._fail(error)
             raise

@@ -160,7 +160,7 @@ class StreamsMixin(CallsMixin):
 
         # The block has no nursery of its own, so a generator may yield inside it.
         self._driver.nursery.start_soon(receive)
-        with closing(AsyncItems(inlet, call, _pause, scope.cancel)) as items:
+        with closing(AsyncItems(inlet, call, _pause, scope.cancel, self._record_unfit)) as items:
             yield items
 
 

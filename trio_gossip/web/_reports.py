@@ -15,11 +15,12 @@ if TYPE_CHECKING:
     from trio_gossip._api.cluster import Cluster
     from trio_gossip._api.expiring import MapUsage
     from trio_gossip._model.as_json import Record
+    from trio_gossip.services._topics.outages import FailingTopic
     from trio_gossip.transport import Transport
 
 TOPICS_LISTED: Final = 50
-"""Maximum number of topics in ``/data`` and on the live page. Those with the fewest subscribers
-are only counted.
+"""Maximum number of topics in ``/data`` and on the live page. Failing topics come first, then
+those with the most subscribers. The rest are only counted.
 """
 
 
@@ -73,8 +74,11 @@ def data_record(cluster: Cluster) -> Record:
     maps, maps_fullness = cluster._expiring_usage()
     listed_maps = _largest_first(maps)[:MAPS_MAX]
     subscribers = cluster._driver.topics.subscriber_counts()
+    failing = {failure.topic: failure for failure in cluster._failing_topics()}
     listed_topics = heapq.nsmallest(
-        TOPICS_LISTED, subscribers, key=lambda topic: (-subscribers[topic], topic)
+        TOPICS_LISTED,
+        subscribers,
+        key=lambda topic: (topic not in failing, -subscribers[topic], topic),
     )
     return {
         "maps": [
@@ -83,10 +87,21 @@ def data_record(cluster: Cluster) -> Record:
         "more_maps": len(maps) - len(listed_maps),
         "maps_used_ratio": maps_fullness,
         "shared_used_ratio": cluster._shared_fullness(),
-        "topics": [{"name": topic, "subscribers": subscribers[topic]} for topic in listed_topics],
+        "topics": [
+            _topic_record(topic, subscribers[topic], failing.get(topic)) for topic in listed_topics
+        ],
         "more_topics": len(subscribers) - len(listed_topics),
+        "failing_topics": len(failing),
         "gaps": cluster.statistics().engine.counters.get("topic_gap", 0),
     }
+
+
+def _topic_record(topic: str, subscribers: int, failure: FailingTopic | None) -> Record:
+    """Return a topic's entry in ``/data``."""
+    record: Record = {"name": topic, "subscribers": subscribers}
+    if failure is None:
+        return record
+    return {**record, "is_failing": True, "reason": failure.reason, "sender": failure.sender}
 
 
 def _largest_first(maps: list[MapUsage]) -> list[MapUsage]:

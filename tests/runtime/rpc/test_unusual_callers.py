@@ -59,7 +59,7 @@ async def test_a_handler_that_the_wire_cannot_serve_is_rejected(gossip_network, 
 async def test_a_second_reader_of_a_stream_fails_instead_of_stranding_the_first(
     nursery, autojump_clock
 ):
-    items = AsyncItems(Inlet(operator.call, 1), None, hang, print)
+    items = AsyncItems(Inlet(operator.call, 1), None, hang, print, print)
     await begin(nursery, anext, items)
     with trio.fail_after(1), pytest.raises(LocalProtocolError, match="already reading"):
         await anext(items)

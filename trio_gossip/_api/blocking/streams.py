@@ -137,5 +137,5 @@ class StreamsProxy(CallsProxy):
         task = self._thread.start(receive_items, inlet, ask)
         # The member may stop before the task starts. Otherwise the inlet keeps its outcome.
         task.future.add_done_callback(lambda _: inlet.end(ClusterStoppedError()))
-        with closing(reader(inlet, call, backend.pause, task.cancel)) as items:
+        with closing(reader(inlet, call, backend.pause, task.cancel, self._record_unfit)) as items:
             yield items

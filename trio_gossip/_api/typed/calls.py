@@ -31,22 +31,26 @@ def as_call(name: object) -> Call[Any, Any] | None:
     return name if isinstance(name, Call) else None  # pyright: ignore[reportUnknownVariableType]
 
 
-def ask_blocking(call: Call[Any, Any], ask: Callable[[], bytes]) -> Any:
+def ask_blocking(
+    call: Call[Any, Any], ask: Callable[[], bytes], on_unfit: Callable[[str], None]
+) -> Any:
     """Make a call, and return its decoded response or raise its declared error."""
     try:
         payload = ask()
     except AnswerError as error:
         raise call._as_declared(error) from None
-    return call._load_response(payload)
+    return call._load_response(payload, on_unfit)
 
 
-async def ask_async(call: Call[Any, Any], ask: Callable[[], Awaitable[bytes]]) -> Any:
+async def ask_async(
+    call: Call[Any, Any], ask: Callable[[], Awaitable[bytes]], on_unfit: Callable[[str], None]
+) -> Any:
     """Await a call, as :func:`ask_blocking` makes it."""
     try:
         payload = await ask()
     except AnswerError as error:
         raise call._as_declared(error) from None
-    return call._load_response(payload)
+    return call._load_response(payload, on_unfit)
 
 
 def as_handler(

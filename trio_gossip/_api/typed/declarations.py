@@ -18,7 +18,7 @@ from trio_gossip._model.members import name_error
 from trio_gossip._util.exports import exported_from
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
     from typing_extensions import TypeForm
 
@@ -80,10 +80,12 @@ class BaseCall(Generic[Request, Response_co]):
         is_omitted = self._takes_nothing and request == b""  # the default payload of `ask`
         return self._request.dump(None if is_omitted else request)
 
-    def _load_response(self, payload: bytes) -> Response_co:
+    def _load_response(self, payload: bytes, on_unfit: Callable[[str], None]) -> Response_co:
+        """Decode a response, or give ``on_unfit`` the call's name and raise AnswerError."""
         try:
             response: Response_co = self._response.load(payload)
         except ValueError as error:
+            on_unfit(self.name)
             raise AnswerError(str(error)) from None
         return response
 

@@ -65,9 +65,12 @@ class _Closing(Decoding[Item_co], Closing):
 class TypedReplies(Decoding[tuple[str, Value]]):
     """An iterator of member names and responses, from :meth:`Cluster.ask_all` with a `Call`."""
 
-    def __init__(self, replies: Any, call: Call[Any, Value]) -> None:
+    def __init__(
+        self, replies: Any, call: Call[Any, Value], on_unfit: Callable[[str], None]
+    ) -> None:
         super().__init__(replies)
         self._call = call
+        self._on_unfit = on_unfit
         self._invalid: dict[str, Exception] = {}
 
     @property
@@ -81,7 +84,7 @@ class TypedReplies(Decoding[tuple[str, Value]]):
     def _decode(self, item: tuple[str, bytes]) -> tuple[str, Value] | None:
         member, payload = item
         try:
-            return member, self._call._load_response(payload)
+            return member, self._call._load_response(payload, self._on_unfit)
         except AnswerError as error:
             self._invalid[member] = error
             return None
@@ -126,7 +129,7 @@ class TypedMessages(_Closing[Item_co], Generic[Value, Item_co]):
     """
 
     def __init__(
-        self, messages: Any, topics: Sequence[Any], report: Callable[[Gap], object]
+        self, messages: Any, topics: Sequence[Any], report: Callable[[str, Gap], object]
     ) -> None:
         super().__init__(messages)
         self._topics: dict[str, Topic[Any]] = {topic.name: topic for topic in topics}
@@ -163,7 +166,7 @@ class TypedMessages(_Closing[Item_co], Generic[Value, Item_co]):
             value = topic._codec.load(item.payload, "a message on the topic", item.topic)
         except ValueError as error:
             gap = Gap(item.sender, "invalid", str(error))
-            self._report(gap)
+            self._report(item.topic, gap)
             return gap if self._inner._queue.yields_gaps else None
         return TypedMessage(item.topic, item.sender, value)
 

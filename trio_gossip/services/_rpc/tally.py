@@ -5,6 +5,9 @@ advances when the next call ends, and a reader takes the buckets that are absent
 
 Outcomes are counted for each attempt. Apart from them, a name keeps track of *responses* (answers,
 and streams that have yielded an item) and of *unanswered* calls, which together show an outage.
+
+The program decodes a response later, in its own thread. So an *unfit* response, which does not fit
+the caller's type, leaves its call's outcome as it is, and is counted as an error of its own.
 """
 
 from __future__ import annotations
@@ -69,6 +72,9 @@ OUTCOMES: Final[dict[Side, tuple[str, ...]]] = {
 ERRORS: Final = ("raised", "lost", "timed_out", "invalid")
 """The outcomes that count against a name."""
 
+UNFIT_ERROR: Final = "response does not fit"
+"""What is shown as the last error after an unfit response. Its type would blame the handler."""
+
 REFUSALS: Final = ("refused", "busy", "full")
 """The outcomes of calls that no handler has seen. They have no duration."""
 
@@ -83,6 +89,7 @@ class CallTotals(NamedTuple):
     open_streams: int
     responded: int
     unanswered: int
+    unfit: int
     open_calls: int
     oldest_open_seconds: float
 
@@ -117,9 +124,10 @@ class _Bucket:
         durations: The number of calls for each of ``BOUNDS``, and last of those above them.
         seconds: The sum of the durations.
         cut: The number of lost calls that were streams, and had yielded an item.
+        unfit: The number of responses that were found unfit in this period.
     """
 
-    __slots__ = ("cut", "durations", "longest", "number", "outcomes", "seconds")
+    __slots__ = ("cut", "durations", "longest", "number", "outcomes", "seconds", "unfit")
 
     def __init__(self, number: int = 0) -> None:
         self.number = number
@@ -128,12 +136,15 @@ class _Bucket:
         self.seconds = 0.0
         self.longest = 0.0
         self.cut = 0
+        self.unfit = 0
 
     def counts(self) -> Counts:
         """Return the numbers of calls, errors and refusals."""
-        errors = sum(self.outcomes.get(outcome, 0) for outcome in ERRORS)
+        errors = self.unfit + sum(self.outcomes.get(outcome, 0) for outcome in ERRORS)
         refusals = sum(self.outcomes.get(outcome, 0) for outcome in REFUSALS)
-        return Counts(sum(self.outcomes.values()) - refusals, errors, refusals)
+        calls = sum(self.outcomes.values()) - refusals
+        # The call of an unfit response may end in another period, but no share may exceed 100 %.
+        return Counts(max(calls, errors), errors, refusals)
 
 
 def _sum_of(buckets: Iterable[_Bucket]) -> _Bucket:
@@ -143,6 +154,7 @@ def _sum_of(buckets: Iterable[_Bucket]) -> _Bucket:
             total.outcomes[outcome] += count
         total.durations = add_columns([total.durations, bucket.durations])
         total.seconds += bucket.seconds
+        total.unfit += bucket.unfit
         total.longest = max(total.longest, bucket.longest)
     return total
 
@@ -329,6 +341,15 @@ class CallTally:
         if not name.startswith(BUILT_IN_PREFIX):
             _ring_for(name, self._rings).record_unanswered(outcome, now)
 
+    def record_unfit(self, name: str, now: float) -> None:
+        """Count a response, or a stream's item, that does not fit the caller's type."""
+        ring = _ring_for(name, self._rings)
+        if now >= ring.newest_ends:
+            ring.advance(now)
+        ring.newest.unfit += 1
+        ring.last_error = UNFIT_ERROR
+        ring.last_error_at = now
+
     def forget_member(self, member: str) -> None:
         """Forget a member's errors, which say nothing about a new process of that name."""
         for ring in self._rings.values():
@@ -350,6 +371,7 @@ class CallTally:
                 open_streams=open_streams,
                 responded=ring.responded + sum(call.has_items for call in open_calls),
                 unanswered=ring.unanswered,
+                unfit=total.unfit,
                 open_calls=len(open_calls),
                 oldest_open_seconds=_oldest(open_calls),
             )

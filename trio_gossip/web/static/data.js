@@ -1,6 +1,10 @@
 // The card for data: expiring maps, the fullness of shared state, and topics.
 
 const NEARLY_FULL = 0.8; // the alerts have the same threshold
+const GAP_CAUSES = {
+  invalid: (senders) => `those from ${senders} do not fit the subscriber's type`,
+  unreachable: (senders) => `${senders} cannot be read over TCP`,
+};
 
 async function refreshData() {
   const data = await fetchJson("data");
@@ -14,11 +18,11 @@ async function refreshData() {
   showFullness("maps-used", data.maps_used_ratio);
   showFullness("shared-used", data.shared_used_ratio);
   find("map-rows").replaceChildren(...maps.map((map) => makeDataRow(map.name, counted(map.keys, "key"), size(map.bytes))));
-  find("topic-rows").replaceChildren(...topics.map((topic) => makeDataRow(topic.name, counted(topic.subscribers, "subscriber"))));
+  find("topic-rows").replaceChildren(...topics.map(makeTopicRow));
   find("more-maps").textContent = data.more_maps ? `and ${data.more_maps} more` : "";
   find("more-topics").textContent = data.more_topics ? `and ${data.more_topics} more` : "";
   find("gaps").textContent = counted(data.gaps, "gap");
-  report("data", dataProblems(data));
+  report("data", [...dataProblems(data), ...topicProblems(data)]);
 }
 
 function showFullness(id, share) {
@@ -33,6 +37,28 @@ function makeDataRow(name, ...figures) {
   const row = element("tr");
   row.append(element("td", name), ...figures.map((text) => element("td", text, "figure")));
   return row;
+}
+
+function makeTopicRow(topic) {
+  const row = makeDataRow(topic.name, counted(topic.subscribers, "subscriber"));
+  if (topic.is_failing) row.firstChild.append(" ", element("span", topic.reason, "badge failed"));
+  return row;
+}
+
+/** Return one problem for each reason, because one cause often makes many topics fail. */
+function topicProblems({ topics, failing_topics: total }) {
+  const found = [];
+  const add = (name, text) => found.push({ card: "data", tone: "failed", name, text });
+  const failing = topics.filter((topic) => topic.is_failing);
+  for (const [reason, describe] of Object.entries(GAP_CAUSES)) {
+    const affected = failing.filter((topic) => topic.reason === reason);
+    if (!affected.length) continue;
+    const senders = [...new Set(affected.map(({ sender }) => sender))].sort();
+    const verb = affected.length > 1 ? "keep" : "keeps";
+    add(listed(affected.map(({ name }) => name)), `${verb} missing messages: ${describe(listed(senders))}`);
+  }
+  if (total > failing.length) add(counted(total, "topic"), "are failing in all");
+  return found;
 }
 
 function size(bytes) {
