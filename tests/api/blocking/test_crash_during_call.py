@@ -75,12 +75,6 @@ def test_a_crash_while_a_success_is_recorded_ends_the_call(caller):
     assert isinstance(call.exception(PATIENCE), ClusterStoppedError)
 
 
-def test_a_crash_at_the_cancellation_ends_the_call(caller):
-    client_of(caller).tally.record = bug
-    call = in_thread(caller.within(0.01).ask, "worker", "hang")
-    assert isinstance(call.exception(PATIENCE), TimeoutError)
-
-
 def test_a_crash_ends_the_call_of_a_job(caller):
     error = Future()
 

@@ -107,3 +107,15 @@ async def test_a_call_is_forgotten_however_it_ends(gossip_network, bridge):
         DirectAsk(a, "a", "hang").start(bridge).cancel()
         await gossip_network.run_for(0.5)
         assert not a._driver.rpc_client.stop_callbacks
+
+
+async def test_a_call_ends_even_if_its_cancellation_hits_a_bug(gossip_network, bridge):
+    async with gossip_network.cluster("a") as a:
+        a.answers("hang")(hang)
+        call = DirectAsk(a, "a", "hang").start(bridge)
+        await gossip_network.run_for(0.1)
+        a._driver.rpc_client.tally.record_unanswered = lambda *_: 1 / 0
+        bridge.soon = lambda function: function()  # so that the error does not end the test's run
+        with pytest.raises(ZeroDivisionError):
+            call.cancel()
+        assert call.future.done()
