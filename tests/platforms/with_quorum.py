@@ -11,7 +11,7 @@ from urllib.error import HTTPError
 
 from tests.platforms import kubernetes
 from tests.platforms.kubernetes import REGISTRY, get
-from tests.platforms.on_kubernetes import COMMAND, keygen, pods, settle, start_web
+from tests.platforms.on_kubernetes import COMMAND, keygen, pods, settle, start_web, workers
 from tests.platforms.shell import RECIPES, check, expect, read, sh
 
 AGENTS = ("gossip-0", "gossip-1", "gossip-2")
@@ -105,6 +105,11 @@ def expect_workers_to_log(claim, pod, text, *, after):
     expect(claim, lambda: count_logged(text, [pod]) >= expected)
 
 
+def is_listed(pod, addresses):
+    """Return whether a pod at one of the addresses counts a worker of ``pod`` as a member."""
+    return any(worker.startswith(pod) for address in addresses for worker in workers(address))
+
+
 def cut_off_one_pod():
     others = pods()
     name, address = others.popitem()
@@ -112,6 +117,7 @@ def cut_off_one_pod():
     heal = cut.replace("-I", "-D")
     with serving_throughout(others):
         expect_workers_to_log("a cut-off pod loses its leases", name, LAPSE, after=cut)
+        expect("the other pods go on without it", lambda: not is_listed(name, others.values()))
         check("it is not ready", readiness(address) == HTTPStatus.SERVICE_UNAVAILABLE)
         sh(f"kubectl exec {AGENTS[0]} -- trio-gossip shared set missed yes")
         expect_workers_to_log("it regains them when the network heals", name, RECOVERY, after=heal)
