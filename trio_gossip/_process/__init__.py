@@ -33,7 +33,8 @@ The promises are in ``docs/shutdown_rules.rst``, unless another page is named.
 ``libraries``
     * Celery's shutdown signal: a worker's member leaves at exit.
     * The name of anyio's backend: a cancelled block is shielded while it drains (``shutdown.rst``).
-    * OpenTelemetry's key for suppression: a suppressed call has no client span (``monitor.rst``).
+    * OpenTelemetry's key for suppression: a suppressed call has no client span
+      (``monitor_rules.rst``).
 ``fork``
     * Fork hooks: a child does not hold its parent's ports or store, nor reuse its nonces.
     * Trio's thread cache: a worker that uWSGI has forked can start a member (``frameworks.rst``).
