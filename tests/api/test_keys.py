@@ -168,7 +168,8 @@ async def test_a_transport_without_a_keyring_has_no_keys_to_change(world):
     a, b = await world.cluster_of("ab")
     for call in (a.keys.list, lambda: a.keys.install(NEW), lambda: b.keys.use(NEW.id)):
         with pytest.raises(
-            LocalProtocolError, match="no keyring: wrap it in an EncryptedTransport"
+            LocalProtocolError,
+            match=r"no keyring: .* open_cluster, wrap the transport in an EncryptedTransport",
         ):
             await call()
 

@@ -127,7 +127,9 @@ class ClusterKeys:
         keyring = self._driver.transport.keyring
         if keyring is None:
             raise LocalProtocolError(
-                "this member's transport has no keyring: wrap it in an EncryptedTransport"
+                "this member's transport has no keyring: pass keyring= to open_member or"
+                " start_member, or --keyring to an agent; with open_cluster, wrap the transport in"
+                " an EncryptedTransport"
             )
         return keyring
 

@@ -218,8 +218,9 @@ class Topic(_Template, Generic[Value]):
 
 @exported_from("trio_gossip")
 class SharedValue(_Template, Generic[Value, Read_co]):
-    """The name, type and default of a key of :attr:`Cluster.shared`, to pass as that key.
+    """A declaration that gives a key of :attr:`Cluster.shared` a type and a default.
 
+    Pass it in place of the key's name, as in ``cluster.shared.get(LIMIT)``.
     Its type parameters are what is written and what is read, which without a default may be None.
 
     Args:

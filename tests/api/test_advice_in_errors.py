@@ -1,0 +1,84 @@
+"""Errors that say what to write instead, on trio, on asyncio and with threads."""
+
+import asyncio
+import math
+from decimal import Decimal
+
+import pytest
+import trio
+
+from trio_gossip import LocalProtocolError, MessageReceived, Topic, open_member, start_member
+
+pytestmark = pytest.mark.sockets
+
+HERE = "127.0.0.1:0"
+
+
+@pytest.fixture(params=["trio", "asyncio", "threads"])
+def run(request):
+    """Return a function that runs an async check on a member of each kind."""
+
+    async def open_and_check(check):
+        async with open_member("a", HERE) as cluster:
+            await check(cluster)
+
+    def run(check):
+        if request.param == "trio":
+            trio.run(open_and_check, check)
+        elif request.param == "asyncio":
+            asyncio.run(open_and_check(check))
+        else:
+            # A blocking member never suspends the check, so one step ends it without an event loop.
+            with start_member("a", HERE) as cluster, pytest.raises(StopIteration):
+                check(cluster).send(None)
+
+    return run
+
+
+def test_installing_a_key_without_a_keyring_names_the_argument(run):
+    async def check(cluster):
+        with pytest.raises(LocalProtocolError, match="pass keyring= to open_member"):
+            await cluster.keys.install(bytes(range(32)))
+
+    run(check)
+
+
+def test_a_filter_in_place_of_a_number_says_how_to_filter(run):
+    async def check(cluster):
+        for tag in ("role=cache", {"role": "cache"}):
+            with pytest.raises(TypeError, match=r"write owners\(key, tag=\.\.\.\)"):
+                cluster.owners("k", tag)
+        with pytest.raises(TypeError, match=r"MessageReceived.* write events\(\) .* isinstance"):
+            cluster.events(MessageReceived)
+
+    run(check)
+
+
+def test_counts_and_limits_need_not_be_integers_but_must_reach_one(run):
+    async def check(cluster):
+        for count in (2, True, 1.0, Decimal(1)):
+            assert [owner.name for owner in cluster.owners("k", count)] == ["a"]
+        for limit in (True, 2.5, math.inf, Decimal(10)):
+            cluster.events(limit).close()
+        for too_low in (0, False, 0.5):
+            with pytest.raises(LocalProtocolError, match="at least 1"):
+                cluster.owners("k", too_low)
+            with pytest.raises(LocalProtocolError, match="at least 1"):
+                cluster.events(too_low)
+
+    run(check)
+
+
+def test_async_with_on_a_subscription_asks_for_a_plain_with(run):
+    async def check(cluster):
+        for subscription in (
+            cluster.subscribe("news"),
+            cluster.subscribe(Topic("typed", str)),
+            cluster.events(),
+            cluster.shared.changes(),
+        ):
+            with subscription, pytest.raises(TypeError, match="needs a plain 'with'"):
+                async with subscription:
+                    pass
+
+    run(check)
