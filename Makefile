@@ -52,7 +52,7 @@ help:
 	@echo "make platforms  run the deployment recipes on Docker and Kubernetes (Debian, as root; ONLY=name)"
 	@echo "make seeds      simulate $(SEEDS) clusters with random faults (SEEDS=n)"
 	@echo "make soak       play histories, then clusters, with new seeds for $(MINUTES) minutes each (MINUTES=n)"
-	@echo "make soak-histories  play only the random histories of start-up, jobs, RPC, topics and presence"
+	@echo "make soak-histories  play only the random histories: every test with the mark history"
 	@echo "make mutants    report which injected protocol bugs the tests catch (mutation testing)"
 	@echo "make guards     list the conditions whose removal fails no test (AREA=name; COMMENTED=1, ONLY=regex, LONG=1, FRESH=1)"
 	@echo "make fuzz       fuzz every parser with atheris for $(MINUTES) minutes (MINUTES=n, RUNS=n, TARGET=name)"
