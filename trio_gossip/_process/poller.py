@@ -97,8 +97,8 @@ class Poller(trio.abc.Clock):
     def add_reader(self, descriptor: int, callback: Callable[[], bool]) -> None:
         """Call a function whenever a descriptor is readable and no task is runnable.
 
-        The callback runs outside of any task, and must not raise. It returns False to leave the
-        descriptor to the task that waits for it, and is then removed.
+        The callback runs outside of any task. It returns False to leave the descriptor to the task
+        that waits for it, and is then removed. If it raises, the run ends.
         """
         known = self._readers.get(descriptor)
         if known == callback:
@@ -149,8 +149,11 @@ class Poller(trio.abc.Clock):
                     if woke is None:
                         woke = monotonic()
                     callback = readers[descriptor]
-                    if not callback():
-                        self.remove_reader(descriptor, callback)
+                    try:
+                        if not callback():
+                            self.remove_reader(descriptor, callback)
+                    except BaseException as error:
+                        trio.lowlevel.spawn_system_task(_end_run, error)
             if woke is None:  # only trio's own descriptor is ready, or the deadline has passed
                 break
 
@@ -163,6 +166,14 @@ class Poller(trio.abc.Clock):
                 next_pass_at = now if self._runnable or deadline < now else deadline
                 meter.record_pass(woke, now, next_pass_at)
         return 0.0
+
+
+async def _end_run(error: BaseException) -> None:
+    """Raise a callback's error in a system task, so that trio cancels all tasks.
+
+    After an error in its clock trio would abandon them, and their callers would wait forever.
+    """
+    raise error
 
 
 def current_poller() -> Poller | None:

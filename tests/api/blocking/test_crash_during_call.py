@@ -1,11 +1,13 @@
 """A call without a task ends even if a bug crashes its member in the middle of ending it."""
 
 import asyncio
+import sys
 import threading
 from concurrent.futures import Future
 from contextlib import suppress
 
 import pytest
+import trio
 
 from tests.api.blocking.stand_ins import PATIENCE
 from trio_gossip import ClusterStoppedError, open_member, start_member
@@ -55,7 +57,7 @@ def worker():
 @pytest.fixture
 def caller(worker):
     """Return a member that the test has to crash."""
-    caller = start_member("caller", HERE, join=[worker.local.address])
+    caller = start_member("caller", HERE, join=[worker.local.address], drain_timeout=0.1)
     caller.within(PATIENCE).wait_member("worker")
     yield caller
     assert caller._thread.ended.exception(PATIENCE) is not None
@@ -101,3 +103,31 @@ def test_a_crashed_member_and_the_call_of_its_handler_do_not_wait_for_each_other
 
     program = in_thread(asyncio.run, main())
     assert "ZeroDivisionError" in repr(program.exception(PATIENCE))
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="the poller needs epoll")
+def test_a_crash_in_a_posted_function_ends_every_open_wait(worker, caller):
+    has_begun = threading.Event()
+    released = threading.Event()
+
+    @worker.answers("hold")
+    def hold(_):
+        has_begun.set()
+        released.wait()
+
+    def crash_outside_a_task():
+        # The mailbox's own task may get there before the poller does.
+        if not trio.lowlevel.in_trio_task():
+            bug()
+        caller._thread.soon(crash_outside_a_task)
+
+    caller.ask("worker", "echo")  # the poller runs only while a connection is open
+    with_task = caller._thread.start(trio.sleep_forever).future
+    without_task = in_thread(caller.ask, "worker", "hold")
+    try:
+        assert has_begun.wait(PATIENCE)
+        caller._thread.soon(crash_outside_a_task)
+        assert isinstance(with_task.exception(PATIENCE), ClusterStoppedError)
+        assert isinstance(without_task.exception(PATIENCE), ClusterStoppedError)
+    finally:
+        released.set()
