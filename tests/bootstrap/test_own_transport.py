@@ -278,7 +278,7 @@ async def test_members_of_a_simulated_host_meet_only_through_seeds(gossip_networ
 
 
 class Managed(TransportWrapper):
-    """A transport that notes how it is entered, left and closed."""
+    """A transport that notes how it is entered, left and closed. Leaving does not close it."""
 
     def __init__(self, on_enter=lambda transport: transport, *, handles_errors=False):
         super().__init__(MemoryNetwork().transport("a"))
@@ -295,7 +295,6 @@ class Managed(TransportWrapper):
 
     async def __aexit__(self, kind, error, traceback):
         self.steps.append(("left", kind))
-        await self.aclose()
         return self._handles_errors
 
     async def aclose(self):
@@ -340,3 +339,24 @@ async def test_a_transport_sees_the_error_of_the_block_and_may_handle_it():
     async with open_member("a", transport=transport.open, **QUICK):
         raise LookupError
     assert transport.steps == ["entered", ("left", LookupError), "closed"]
+
+
+async def test_a_transport_with_the_default_exit_is_closed_once():
+    class Plain(Managed):
+        __aexit__ = TransportWrapper.__aexit__
+
+    transport = Plain()
+    await enter(transport=transport.open, **QUICK)
+    assert transport.steps == ["entered", "closed"]
+
+
+async def test_a_transport_whose_exit_fails_is_closed_and_no_cancellation_hides_the_error():
+    class Failing(Managed):
+        async def __aexit__(self, *_):
+            scope.cancel()
+            raise LookupError
+
+    transport = Failing()
+    with pytest.raises(LookupError), trio.CancelScope() as scope:
+        await enter(transport=transport.open, **QUICK)
+    assert transport.steps == ["entered", "closed"]

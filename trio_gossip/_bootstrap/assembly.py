@@ -150,11 +150,23 @@ async def _entered(transport: Transport) -> AsyncGenerator[Transport]:
         # In a cancelled scope, `aclose` closes the transport and raises Cancelled, which that scope
         # would swallow. The cancellation is not lost: the next checkpoint raises it again.
         with suppress(trio.Cancelled):
-            is_handled = await manager.__aexit__(type(error), error, error.__traceback__)
+            is_handled = await _leave(transport, type(error), error, error.__traceback__)
         if not is_handled:
             raise
     else:
-        await manager.__aexit__(None, None, None)
+        await _leave(transport, None, None, None)
+
+
+async def _leave(transport: Transport, *error_info: Any) -> bool | None:
+    """Call a transport's ``__aexit__``, and make sure that the transport is closed."""
+    manager: AbstractAsyncContextManager[object] = transport
+    try:
+        return await manager.__aexit__(*error_info)
+    finally:
+        # An override need not close the transport, and the contract allows closing it twice.
+        if type(transport).__aexit__ is not trio.abc.AsyncResource.__aexit__:
+            with suppress(trio.Cancelled):  # or it would replace the outcome of `__aexit__`
+                await transport.aclose()
 
 
 async def _open_bare(plan: MemberPlan, ports: Sequence[int]) -> Transport:
