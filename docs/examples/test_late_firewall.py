@@ -4,7 +4,7 @@ from trio_gossip import open_member
 
 
 async def worker(_name):
-    async with open_member(cluster="shop", join=["10.0.0.1"]):
+    async with open_member(cluster="shop", join=["10.0.0.1", "10.0.0.2"]):
         await trio.sleep_forever()
 
 

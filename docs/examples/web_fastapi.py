@@ -1,4 +1,4 @@
-"""A FastAPI application for several hosts, which join through the seed 10.0.0.2."""
+"""A FastAPI application for several hosts, which join through the seeds 10.0.0.2 and 10.0.0.3."""
 
 import os
 import socket
@@ -13,7 +13,7 @@ from trio_gossip import open_member
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     name = f"{socket.gethostname()}-{os.getpid()}"  # unique for each worker process
-    async with open_member(name, join=["10.0.0.2"]) as cluster:
+    async with open_member(name, join=["10.0.0.2", "10.0.0.3"]) as cluster:
         app.state.cluster = cluster
         yield
 

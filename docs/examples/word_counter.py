@@ -4,7 +4,8 @@ from trio_gossip import open_member
 
 
 async def main(name):
-    async with open_member(name, join=["worker-1"], tags={"role": "counter"}) as cluster:
+    seeds = ["worker-1", "worker-2"]
+    async with open_member(name, join=seeds, tags={"role": "counter"}) as cluster:
 
         @cluster.answers_json("count")
         async def count(text):

@@ -13,7 +13,7 @@ async def test_a_key_is_dropped_everywhere_and_a_gap_clears_the_cache(gossip_net
     clusters, caches = {}, {name: {} for name in "abc"}
 
     async def main(name):
-        async with open_member(name, join=["a"]) as clusters[name]:
+        async with open_member(name, join=["a", "b"]) as clusters[name]:
             await follow_invalidations(clusters[name], caches[name])
 
     async with gossip_network.programs(main, *caches):

@@ -12,7 +12,7 @@ pytestmark = pytest.mark.asyncio
 
 @pytest_asyncio.fixture
 async def site(gossip_network, monkeypatch):
-    monkeypatch.setenv("CHAT_SEEDS", "web-1")
+    monkeypatch.setenv("CHAT_SEEDS", "web-1 web-2")
     async with gossip_network.apps("chat:app", "web-1", "web-2", "web-3") as site:
         await gossip_network.wait_agreed()
         yield site

@@ -32,13 +32,14 @@ def examples(version, tmp_path):
 
 
 @pytest.fixture
-def run(monkeypatch, examples):
+def run(monkeypatch, examples, version):
     """Provide a function that runs an example, which joins ``a`` instead of its remote seeds."""
+    seeds = ["10.0.0.2", "10.0.0.3"] if version == "today" else ["10.0.0.2"]
     with start_member("a", HERE) as a:
         for opener in (open_member, start_member):
 
             def here(name, *, join, opener=opener, **more):
-                assert join == ["10.0.0.2"]
+                assert join == seeds
                 return opener(name, HERE, join=[a.local.address], **more)
 
             monkeypatch.setattr(trio_gossip, opener.__name__, here)
