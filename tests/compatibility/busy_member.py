@@ -1,6 +1,7 @@
 """A member of version 0.6 or later that makes traffic and reports it, until its input ends.
 
-Arguments: a name, the store, the port and the seeds. Each line of output is ``[event, value]``.
+Arguments: a name, the store, the address, the quorum (hosts with commas between them, or empty) and
+the seeds. Each line of output is ``[event, value]``. A line of input ends only the traffic.
 """
 
 import json
@@ -95,10 +96,18 @@ async def make_large_calls(cluster, name, stop):
         await trio.sleep(0.1)
 
 
-async def main(name, store, port, *seeds):
+async def report_end_of_readiness(cluster):
+    while cluster.is_ready:  # no event announces the end of a lease
+        await trio.sleep(0.05)
+    report("not ready")
+
+
+async def main(name, store, address, quorum, *seeds):
     report("version", VERSION)
     options = {"join": seeds, "keyring": "cluster.keys", "store": store, "tags": {"role": "web"}}
-    async with open_member(name, f"127.0.0.1:{port}", **options) as cluster:
+    if quorum:  # versions before 0.9 refuse the option
+        options["quorum"] = quorum.split(",")
+    async with open_member(name, address, **options) as cluster:
         cluster.answers(DOUBLE)(double)
         cluster.answers(REVERSE)(reverse)
         await cluster.wait_ready()
@@ -111,8 +120,11 @@ async def main(name, store, port, *seeds):
                 async with trio.open_nursery() as working:
                     working.start_soon(make_traffic, cluster, name, stop)
                     working.start_soon(make_large_calls, cluster, name, stop)
-                    await trio.to_thread.run_sync(sys.stdin.read, abandon_on_cancel=True)
+                    await trio.to_thread.run_sync(sys.stdin.readline, abandon_on_cancel=True)
                     stop.set()
+                report("traffic ended")
+                listening.start_soon(report_end_of_readiness, cluster)
+                await trio.to_thread.run_sync(sys.stdin.read, abandon_on_cancel=True)
                 listening.cancel_scope.cancel()
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.compatibility.mixed import HOST, PATIENCE, lasting_port
+from tests.compatibility.mixed import PATIENCE, lasting_port
 from tests.compatibility.versions import unpack, versions_since
 from tests.project.files import ROOT
 from trio_gossip._util.version import VERSION
@@ -20,10 +20,11 @@ from trio_gossip._util.version import VERSION
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
 PROGRAM = Path(__file__).with_name("busy_member.py")
+ADDRESSES = {"a": "127.0.0.2", "b": "127.0.0.3", "c": "127.0.0.4"}
 
 
 class Hosts(ExitStack):
-    """Processes of ``busy_member.py``. Names with the same first letter use the same store."""
+    """Processes of ``busy_member.py``. A name's first letter selects its address and store."""
 
     def __init__(self, folder):
         super().__init__()
@@ -31,10 +32,15 @@ class Hosts(ExitStack):
         self._folder, self._running, self._seeds = folder, {}, {}
         self._changed = threading.Condition()
 
-    def start(self, name, code):
-        """Start a member, and wait for messages and large calls between all, and for the job."""
-        port = lasting_port()
-        command = [sys.executable, "-P", PROGRAM, name, f"{name[0]}.db", str(port)]
+    def start(self, name, code, quorum=()):
+        """Start a member, and wait until it takes part in the traffic."""
+        self.launch(name, code, quorum)
+        self._wait_for_traffic()
+
+    def launch(self, name, code, quorum):
+        """Start a member without waiting for it."""
+        address = f"{ADDRESSES[name[0]]}:{lasting_port()}"
+        command = [sys.executable, "-P", PROGRAM, name, f"{name[0]}.db", address, ",".join(quorum)]
         process = subprocess.Popen(
             [*command, *self._seeds.values()],
             cwd=self._folder,
@@ -48,7 +54,21 @@ class Hosts(ExitStack):
         reader.start()
         self.callback(reader.join)
         self.callback(process.kill)
-        self._running[name], self._seeds[name] = (process, reader), f"{HOST}:{port}"
+        self._running[name] = (process, reader)
+        self._seeds[name] = address
+
+    def end_traffic(self, name):
+        """Make a member finish its calls and writes, but stay in the cluster."""
+        process, _ = self._running[name]
+        process.stdin.write(b"\n")
+        process.stdin.flush()
+        self._wait(lambda: self.reports[name]["traffic ended"])
+
+    def wait_until_not_ready(self, name):
+        self._wait(lambda: self.reports[name]["not ready"])
+
+    def _wait_for_traffic(self):
+        """Wait for messages and large calls between all members, and for a run of the job."""
         runs, names = len(self.all("period")), self._running
         self._wait(lambda: all(self.reports[a][f"from {b}"] for a in names for b in names))
         pairs = list(permutations(names, 2))
@@ -83,20 +103,29 @@ class Hosts(ExitStack):
             assert self._changed.wait_for(condition, PATIENCE), list(self._running)
 
 
-def upgrade_and_roll_back(version, tmp_path):
+def upgrade_and_roll_back(version, tmp_path, quorum=()):
     """Play both deploys, check all but the expiring keys, and return the hosts."""
     old = unpack(version, tmp_path / "old")
     keygen = [sys.executable, "-m", "trio_gossip", "keygen", "--out", tmp_path / "cluster.keys"]
     subprocess.run(keygen, check=True, timeout=PATIENCE)
     with Hosts(tmp_path) as hosts:
-        for host in "abc":
-            hosts.start(f"{host}0", old)
+        if quorum:
+            hosts.launch("a0", old, quorum)  # it is not ready until a second host runs
+        else:
+            hosts.start("a0", old)
+        for host in "bc":
+            hosts.start(f"{host}0", old, quorum)
         for deploy, code in enumerate([ROOT, old]):
             for host in "abc":
                 hosts.stop(f"{host}{deploy}")
-                hosts.start(f"{host}{deploy + 1}", code)
-        for host in "abc":
-            hosts.stop(f"{host}2")
+                hosts.start(f"{host}{deploy + 1}", code, quorum)
+        hosts.stop("a2")
+        if quorum:
+            hosts.end_traffic("c2")  # alone, it will refuse its own calls
+        hosts.stop("b2")
+        if quorum:
+            hosts.wait_until_not_ready("c2")  # shows that the addresses count as three hosts
+        hosts.stop("c2")
         for name, code in (("c3", old), ("c4", ROOT)):  # alone, with only the store
             kept = hosts.written(hosts.reports)[1::2]
             hosts.start(name, code)
@@ -136,6 +165,18 @@ def test_an_upgrade_from_0_7_and_a_rollback_keep_the_expiring_keys_too(tmp_path)
 def test_an_upgrade_and_a_rollback_lose_nothing_and_repeat_nothing(version, tmp_path):
     hosts = upgrade_and_roll_back(version, tmp_path)
     check_that_the_stores_have_all_expiring_keys(hosts)
+    check_that_each_deploy_ran_its_version(hosts, version)
+
+
+@pytest.mark.parametrize("version", versions_since("0.9"))
+def test_an_upgrade_and_a_rollback_with_a_quorum_lose_nothing_and_repeat_nothing(version, tmp_path):
+    """The first member of each deploy becomes ready only by a vote of the other version."""
+    hosts = upgrade_and_roll_back(version, tmp_path, quorum=list(ADDRESSES.values()))
+    check_that_the_stores_have_all_expiring_keys(hosts)
+    check_that_each_deploy_ran_its_version(hosts, version)
+
+
+def check_that_each_deploy_ran_its_version(hosts, version):
     old = f"{version}.0"
     deployed = [old] * 3 + [VERSION] * 3 + [old] * 3
     assert hosts.all("version") == [*deployed, old, VERSION]
