@@ -63,3 +63,14 @@ async def test_the_timer_repairs_what_was_never_broadcast(gossip_network):
             counters["a"].increment()
         assert (await counters.totals_after(1))["b"] < 502
         assert await counters.totals_after(PUSH_PULL_SECONDS) == {"a": 502, "b": 502}
+
+
+async def test_a_newcomer_that_registers_its_handler_late_catches_up(gossip_network):
+    counters = Counters()
+    async with gossip_network.programs(counters.main, "a", "b"):
+        await trio.sleep(10)
+        async with gossip_network.cluster("c", join="a") as c:
+            await trio.sleep(12)  # the calls of a and b fail
+            counters["c"] = Counter(c)
+            gossip_network.start_soon("c", counters["c"].run)
+            assert await counters.totals_after(1) == {"a": 2, "b": 2, "c": 2}
