@@ -34,7 +34,7 @@ def test_sigterm_is_caught_once_the_main_thread_asks_for_a_member_that_another_h
 
 def test_a_member_that_ends_in_another_thread_leaves_sigint_to_the_end_of_the_run():
     async def main():
-        in_another_thread(watch_ctrl_c())
+        in_another_thread(watch_ctrl_c(is_leaving=lambda: False))
 
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
