@@ -30,6 +30,7 @@ from trio_gossip.testing.checkers.expected import (
 from trio_gossip.testing.checkers.incarnations import LedgerChecker
 from trio_gossip.testing.checkers.inside import (
     active_count_of,
+    earlier_dial_back_of,
     holds_lifeline,
     is_checking_revival,
     name_check_of,
@@ -457,6 +458,8 @@ class _Window:
     alone: bool = False
     name_checks: Counter[int] = attrs.Factory(Counter[int])
     """The number of pings of each name check, by the ID of its probe."""
+    retried_dial_backs: set[int] = attrs.Factory(set[int])
+    """The IDs of the dial-backs that have sent their second ping."""
 
 
 class ProbeRate(Checker):
@@ -467,6 +470,7 @@ class ProbeRate(Checker):
     intervals, minus two. The maximum is the number of intervals plus two, with these additions:
 
     * One ping for each indirect ping request, and one for each command of the application.
+    * The one retry of a dial-back, with which a member checks a peer's reachability on request.
     * Three pings for each entry that changed or has an outdated address, and for each claim of
       another address. These verify the old address.
     * Up to four pings to each address at which a failed member is reported to be back. These are
@@ -491,6 +495,10 @@ class ProbeRate(Checker):
                 window.name_checks[check.id] += 1
                 if window.name_checks[check.id] <= NAME_CHECK_PINGS:
                     window.excess += 1
+            dial_back = earlier_dial_back_of(process, address)
+            if dial_back is not None and dial_back.id not in window.retried_dial_backs:
+                window.retried_dial_backs.add(dial_back.id)
+                window.excess += 1
 
     def request_arrived(self, process: Process, request: IndirectPing, source: Address) -> None:
         window = self._windows.get(process)

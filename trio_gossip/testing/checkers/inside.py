@@ -25,6 +25,7 @@ from trio_gossip.codec.messages import (
 )
 from trio_gossip.engine._detector.fast_probe import FastProbeRound
 from trio_gossip.engine._detector.lifeguard import Suspicion
+from trio_gossip.engine._detector.reachability import _DialBack
 from trio_gossip.engine._detector.scheduler import ProbeScheduler
 from trio_gossip.engine._detector.tracker import SuspicionTracker
 
@@ -209,6 +210,15 @@ def name_check_of(process: Process, address: Address) -> Probe | None:
         return None
     probes = components.probes.waiting.values()
     return next((p for p in probes if (p.name, p.address) == (process.name, address)), None)
+
+
+def earlier_dial_back_of(process: Process, address: Address) -> Probe | None:
+    """Return the open dial-back to ``address`` whose first ping went out in an earlier turn."""
+    for probe in process.engine._components.probes.waiting.values():
+        is_earlier = probe.began < process.engine.time
+        if isinstance(probe, _DialBack) and probe.address == address and is_earlier:
+            return probe
+    return None
 
 
 def tunnelled_packets_of(process: Process) -> int:
