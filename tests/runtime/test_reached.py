@@ -36,15 +36,16 @@ def events(network, since, kind):
 async def test_blocked_ports_are_logged_once_and_cause_no_flapping(
     gossip_network, caplog, closed, reached, hint
 ):
-    async with gossip_network.clusters("a", "b") as (a, _), gossip_network.cluster("c") as c:
+    async with gossip_network.clusters("a", "b") as (a, b), gossip_network.cluster("c") as c:
         gossip_network.firewall(**closed)
         await c.join(["a"])
         await gossip_network.run_for(SETTLED)
         assert c.reached == reached
         assert len([text for text in caplog.messages if hint in text and "at c:7946" in text]) == 1
         since = gossip_network.now
-        a.broadcast(b"short")
-        await gossip_network.run_for(40)
+        with b.events(), c.events():
+            a.broadcast(b"short")
+            await gossip_network.run_for(40)
         assert not events(gossip_network, since, "Member")
         receivers = {"b"} if reached == "no" else {"b", "c"}
         assert {name for name, _ in events(gossip_network, since, "MessageReceived")} == receivers
