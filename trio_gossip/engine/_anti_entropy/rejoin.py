@@ -301,7 +301,8 @@ class Rejoin:
         longest = context.config.rejoin_interval * context.table.active * pause
         lost.at = lost.since + age + min(soon, longest)
         if lost is self._next_due:
-            self._next_due = None  # It was postponed, so another may come first.
+            # It was postponed, so another may come first. The other branch only saves a search.
+            self._next_due = None
         elif self._next_due is not None and lost.at < self._next_due.at:
             self._next_due = lost
 
