@@ -211,7 +211,13 @@ async def test_cards_appear_with_their_content_and_report_their_problems(
             await page.shows(f"{MARKUP}\t1 subscriber", "#topic-rows")
         await page.shows(f"{MARKUP}\t1 key", "#map-rows")
         await page.shows("No problems", "#summary")
-        assert await page.each("main .card[hidden]", "id") == ["calls", "detail", "jobs", "log", "message-log"]
+        assert await page.each("main .card[hidden]", "id") == [
+            "calls",
+            "detail",
+            "jobs",
+            "log",
+            "message-log",
+        ]
 
         monkeypatch.setattr(type(a._driver.expiring), "fullness", 0.9)
         monkeypatch.setattr(type(a), "_shared_fullness", lambda _: 1.0)
