@@ -88,6 +88,7 @@ spec:
             failureThreshold: 60
           readinessProbe:
             httpGet: {path: /readyz, port: http}
+            initialDelaySeconds: 20  # or an update replaces every address that DNS has cached for 30 s
             periodSeconds: 10
             timeoutSeconds: 5
           livenessProbe:
