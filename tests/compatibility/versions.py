@@ -20,6 +20,7 @@ COMMITS = {
     "0.7": "731bfc755a0d5fd660c86255f8ec6df14a78b648",
     "0.8": "eeae6e232cb4c249fb03f41647693e3346d1e0e6",
     "0.9": "fb36acd7bb5058a0b51980e01a693e6132a6a5d7",
+    "0.10": "6465ad2e986fbdc15af3b4092243daac6849437d",
 }
 """The commit of each version, oldest first. A version gets its row when work on the next begins.
 

@@ -69,11 +69,14 @@ RELEASE_0_9_CAPABILITY: Final = 0x20000
 """Only tells the version: 0.9 has no feature that a peer must know of before it sends."""
 QUORUM_CAPABILITY: Final = 0x40000
 """Telling its setting ``quorum`` on request. A member announces it even without the setting."""
+RELEASE_0_11_CAPABILITY: Final = 0x80000
+"""Only tells the version, like ``RELEASE_0_9_CAPABILITY``."""
 
 FEATURES_SHIFT: Final = 8
 """Number of the capability bit that is the lowest bit of ``Member.features``."""
 
 RELEASES: Final = (
+    ("0.11", RELEASE_0_11_CAPABILITY),
     ("0.10", QUORUM_CAPABILITY),
     ("0.9", RELEASE_0_9_CAPABILITY),
     ("0.8", OWNER_CALLS_CAPABILITY),
