@@ -35,6 +35,7 @@ HANG = figures("is declared failed after # to # s")
 (CONTACT_LOST_SECONDS,) = figures("Within # s it gets")
 (PATIENCE,) = figures("seconds, # s by default")
 (SHORTENED_WAIT,) = figures("awareness_max=1`` gives about # s")
+(BOTH_PEERS_HANG,) = figures("2 of 3 processes hang about # s")
 JOINT_FAILURES = {
     (victims, size, failure): figures(f"{victims} of {size} {failure} # to # s")
     for victims, size, failure in [
@@ -154,6 +155,17 @@ def test_detection_times_of_simultaneous_failures_match_the_docs(victims, size, 
     low, high = JOINT_FAILURES[victims, size, failure]
     for seconds in detection_times("lan", size, victims=victims, host=failure == "hosts vanish"):
         assert low <= seconds <= high
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_the_wait_of_a_member_whose_two_peers_hang_matches_the_docs(seed):
+    simulation, (survivor, *peers) = start("lan", 3, seed)
+    paused = simulation.now
+    for name in peers:
+        simulation.pause(name)
+    simulation.run(BOTH_PEERS_HANG + 5)
+    waits = [time - paused for time in times(simulation, MemberFailed, survivor)]
+    assert waits == pytest.approx([BOTH_PEERS_HANG] * 2, abs=5)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
