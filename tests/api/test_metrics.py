@@ -34,13 +34,13 @@ async def test_each_kind_of_trouble_has_a_gauge_an_alert_and_an_entry(gossip_net
     (group,) = yaml.safe_load((ROOT / "docs" / "deploy" / "alerts.yaml").read_text())["groups"]
     condition = r'(?:max by \(job, cluster\) \()?trio_gossip_trouble{kind="(.+?)"} == 1'
     alerts = [
-        (found[1], rule["alert"])
+        (rule["alert"], found[1])
         for rule in group["rules"]
         if (found := re.match(condition, rule["expr"]))
     ]
     page = (ROOT / "docs" / "troubleshooting.rst").read_text()
-    entries = re.findall(r"\* - ``(.+)``\n +- ``(Gossip\w+)``\n +- \w", page)
-    assert [kind for kind, _ in entries] == kinds
+    entries = re.findall(r"(?m)^``(Gossip\w+)`` +``([a-z ]+)``  +\w", page)
+    assert [kind for _, kind in entries] == kinds
     assert sorted(alerts) == sorted(entries)
 
 
