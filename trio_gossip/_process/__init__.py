@@ -6,7 +6,7 @@ though the existing ones may be corrected. Each module's docstring names the pub
 and what would let us delete the module.
 
 Each use keeps a promise of the manual, and the member must still run if a private name disappears.
-The promises are in ``docs/shutdown_rules.rst``, unless another page is named.
+The promises are in ``docs/process.rst``, unless another page is named.
 
 ``signals``
     * A SIGTERM handler, and the module of the SIGINT handler: SIGTERM drains, then acts as Ctrl-C.
