@@ -1,4 +1,4 @@
-"""Generator of ``api.rst``, a summary of the API that is readable without building the manual."""
+"""Generator of ``api.rst``, the index of the API, which is readable without building the manual."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ OTHER_PARTS = {
         "Encryption": "keys reload_certificates Keyring ClusterKeys",
     },
     "Lower-level API": {
-        "A member on your own transport": "open_cluster serve_cluster",
+        "A member that you assemble and join by hand": "open_cluster serve_cluster",
         "Messages without a topic": "broadcast send send_reliable",
         "Settings, metadata and the member table": "config update_meta version",
     },
@@ -57,21 +57,41 @@ OTHER_PARTS = {
 }
 """The rest, which the summary only names: for each heading, groups of such names."""
 
+INTRODUCTION = """\
+API reference
+=============
+
+.. module:: trio_gossip
+
+This page lists the methods, with those that most programs need first. Await those that are marked
+``async``. A :ref:`declaration <api-names>` gives a call, a topic or a key its types. Pass it to a
+method where you would pass the name.
+
+The page of each topic has the details, and the types of results and events. Import all names from
+``trio_gossip``, unless a page gives another module.
+
+.. toctree::
+   :maxdepth: 1
+
+   api_member
+   api_membership
+   api_events
+   api_calls
+   api_jobs
+   api_pubsub
+   api_state
+   api_keys
+   api_diagnostics
+   api_errors
+
+:doc:`config` describes :class:`Config`, :doc:`without_trio` the member for threads,
+:doc:`testing/reference` the test kit, and :doc:`transports` the transports.
+"""
+
 
 def overview() -> str:
     """Return the text of the page."""
-    lines = [
-        "The API at a glance",
-        "===================",
-        "",
-        ".. currentmodule:: trio_gossip",
-        "",
-        "The methods that most programs need come first. Await those that are marked ``async``.",
-        "The :doc:`cluster` has the details, and the types of results and events.",
-        "",
-        "A :ref:`declaration <api-names>` gives a call, a topic or a key its types. Pass it to a",
-        "method where you would pass the name.",
-    ]
+    lines = INTRODUCTION.splitlines()
     methods = dict(_members(api.Cluster))
 
     def take(names: str) -> Iterator[tuple[str, object]]:
