@@ -18,6 +18,9 @@ from trio_gossip._model.config.settings import Config
 ROOT = Path(__file__).resolve().parent.parent.parent
 PACKAGES = (ROOT / "trio_gossip", ROOT / "transports" / "trio_gossip_transports")
 COUNTERS = ROOT / "docs" / "counters.toml"
+INTERNAL_TIMERS = frozenset(
+    tomllib.loads(Path(__file__).with_name("internal_timers.toml").read_text())["names"]
+)
 BOUND = re.compile(
     r"(_MAX|_KEPT|_BURST|_RATE|_PER_SECOND|_AT_ONCE|BACKLOG|WINDOW|TRIES)$|\.HELD_"
     r"|^(?!trio_gossip\.testing).*\.[A-Z]\w*_(SECONDS|MS)$",
@@ -77,6 +80,17 @@ def limits() -> dict[str, str]:
     """Return the description of each limit in both packages: constants, settings and caches."""
     found = {name: meaning for name, meaning in documented().items() if BOUND.search(name)}
     return found | {f"{module}.{name}": CACHE for module, name in caches()}
+
+
+def listed(wanted: str) -> list[str]:
+    """Return the limits that the manual lists for a module, or for the full name of one limit.
+
+    A module's caches and internal timers are left out, because a user cannot run into them.
+    """
+    inside = [name for name in limits() if name.startswith(f"{wanted}.")]
+    if not inside:
+        return [wanted]
+    return [name for name in inside if name not in INTERNAL_TIMERS and limits()[name] != CACHE]
 
 
 @cache

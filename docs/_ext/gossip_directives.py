@@ -5,7 +5,7 @@
   not exist.
 * ``:counter:`name``` renders a counter's name. The build fails if there is no such counter.
 * ``.. limits-table:: trio_gossip.engine Config.members_max`` lists the limits of modules, or single
-  limits, with their docstrings.
+  limits, with their docstrings. It omits a module's caches and its internal timers.
 * ``.. counters-table:: state`` lists one section of ``counters.toml``.
 * ``.. precedence-table::``, ``.. suspicion-table::``, ``.. graded-table::``, ``.. scale-table::``,
   ``.. preset-table::``, ``.. checker-table::``, ``.. step-table::`` and ``.. variables-table::``
@@ -21,7 +21,7 @@ from pkgutil import resolve_name
 from typing import Any
 
 import attrs
-from bounds import bound, counted, documented, is_counter, limits, meanings, spell
+from bounds import bound, counted, documented, is_counter, limits, listed, meanings, spell
 from defaults import show_values
 from docutils import nodes
 from docutils.statemachine import StringList
@@ -92,8 +92,7 @@ class LimitsTable(_Table):
         rows = [["Name", "Value", "Meaning, and what happens at the limit"]]
         known = limits()
         for wanted in self.arguments[0].split():
-            inside = [name for name in known if name.startswith(f"{wanted}.")]
-            for name in inside or [wanted]:
+            for name in listed(wanted):
                 short = ".".join(name.removeprefix("Config.").split(".")[-2:])
                 counters = ", ".join(f"``{each}``" for each in counted(name))
                 meaning = known.get(name) or documented()[name]

@@ -240,7 +240,7 @@ def shown_limits(page: str) -> list[str]:
 
 @pytest.mark.long
 @pytest.mark.lint
-def test_every_limit_in_the_code_is_listed_once_on_the_limits_page():
+def test_every_limit_in_the_code_belongs_to_one_table_of_the_limits_page():
     modules = shown_limits("limits.rst")
     for name in bounds.limits():
         assert sum(name.startswith(f"{module}.") for module in modules) == 1, name
@@ -270,13 +270,33 @@ def test_max_settings_constants_and_caches_are_recognized_as_limits():
 
 @pytest.mark.long
 @pytest.mark.lint
-def test_the_common_limits_exist_and_have_descriptions():
-    names = shown_limits("tuning.rst")
-    assert names
-    assert len(names) == len(set(names))
-    for name in names:
-        assert bounds.bound(name)
+def test_the_limits_page_omits_only_caches_and_internal_timers():
+    rows = {name for wanted in shown_limits("limits.rst") for name in bounds.listed(wanted)}
+    caches = {f"{module}.{name}" for module, name in bounds.caches()}
+    assert set(bounds.limits()) - rows == caches | bounds.INTERNAL_TIMERS
+    for name in rows:
         assert bounds.documented()[name]
+
+
+def test_no_page_or_counter_names_an_internal_timer():
+    text = "".join(path.read_text() for path in (*PAGES, DOCS / "numbers.toml"))
+    for name in bounds.INTERNAL_TIMERS:
+        assert name.endswith(("_SECONDS", "_MS"))
+        assert name not in text
+        assert not bounds.counted(name), name
+
+
+def test_the_readme_links_to_a_plain_table_of_limits_whose_numbers_are_all_checked():
+    (page,) = set(re.findall(r"\(docs/([\w/]*limits)\.rst\)", (ROOT / "README.md").read_text()))
+    text = (DOCS / f"{page}.rst").read_text()
+    opening = text.partition("\n---")[0]
+    rows = re.split(r"(?m)^=+ [= ]+\n", opening)[2].splitlines()
+    assert len(rows) > 10
+    assert sources.find_missing_phrases(page, text) == []
+    for row in rows:
+        (number,) = re.findall(r"\d[\d,.]*", row)
+        outdated = text.replace(row, row.replace(number, f"{number}0"))
+        assert sources.find_missing_phrases(page, outdated), row
 
 
 def test_the_guides_write_their_numbers_out():
