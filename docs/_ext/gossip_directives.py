@@ -27,7 +27,7 @@ from docutils import nodes
 from docutils.statemachine import StringList
 from precedence import table
 from signatures import async_prefix, describe_options
-from sources import find_missing_phrases, link_downloads
+from sources import find_missing_phrases, find_stale_keys, link_downloads
 from sphinx.addnodes import desc_annotation, desc_signature, pending_xref
 from sphinx.application import Sphinx
 from sphinx.environment import BuildEnvironment
@@ -251,6 +251,14 @@ def _read_page(_app: Sphinx, page: str, source: list[str]) -> None:
     source[0] = link_downloads(source[0])
 
 
+def _check_keys(_app: Sphinx, env: BuildEnvironment) -> None:
+    """Warn of each key of ``numbers.toml`` that names no page, which fails ``make docs``."""
+    for key in find_stale_keys(env.found_docs):
+        logging.getLogger(__name__).warning(
+            "the key %r of numbers.toml names no page: rename it, or move its phrases", key
+        )
+
+
 def setup(app: Sphinx) -> dict[str, Any]:
     """Register the roles, directives and event handlers."""
     # Napoleon reads the text before the first colon of an attribute's docstring as a type. Our
@@ -273,6 +281,7 @@ def setup(app: Sphinx) -> dict[str, Any]:
         lambda _app, _what, _name, obj, _options, lines: lines.extend(describe_options(obj)),
     )
     app.connect("source-read", _read_page)
+    app.connect("env-updated", _check_keys)  # runs even if no page has changed
     app.connect("missing-reference", _find_public)
     app.connect("object-description-transform", _mark_async)
     app.connect("autodoc-before-process-signature", lambda _app, obj, _bound: show_values(obj))

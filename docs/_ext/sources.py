@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 import tomllib
+from collections.abc import Container
 
 from bounds import ROOT, bound
 
@@ -20,6 +21,11 @@ def find_missing_phrases(page: str, text: str) -> list[str]:
     words = " ".join(text.split())
     phrases = [re.sub(r"\{([\w.]+)\}(B?)", _fill, each) for each in NUMBERS.get(page, ())]
     return [phrase for phrase in phrases if phrase not in words]
+
+
+def find_stale_keys(pages: Container[str]) -> list[str]:
+    """Return the keys of ``numbers.toml`` that name none of the pages, and so check nothing."""
+    return [key for key in NUMBERS if key not in pages]
 
 
 def _fill(field: re.Match[str]) -> str:

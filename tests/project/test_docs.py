@@ -8,6 +8,7 @@ import inspect
 import random
 import re
 import shlex
+import subprocess
 import symtable
 import sys
 from importlib import import_module
@@ -310,6 +311,33 @@ def test_a_guides_numbers_are_those_of_the_code(page):
     assert sources.find_missing_phrases(page, text) == []
     outdated = re.sub(r"\d+", r"97\g<0>", text)
     assert len(sources.find_missing_phrases(page, outdated)) == len(sources.NUMBERS[page])
+
+
+def test_a_key_of_numbers_toml_is_stale_once_its_page_has_moved():
+    moved, *others = sources.NUMBERS
+    assert sources.find_stale_keys({moved, *others}) == []
+    assert sources.find_stale_keys({f"elsewhere/{moved}", *others}) == [moved]
+
+
+@pytest.mark.long
+def test_a_stale_key_of_numbers_toml_fails_the_build(tmp_path):
+    pytest.importorskip("sphinx")
+    (tmp_path / "index.rst").write_text("Title\n=====\n")
+
+    def build(key: str) -> subprocess.CompletedProcess[str]:
+        (tmp_path / "conf.py").write_text(
+            f"import sys\nsys.path[:0] = {[str(ROOT), str(DOCS / '_ext')]!r}\n"
+            f"import sources\nsources.NUMBERS = {{{key!r}: []}}\n"
+            "extensions = ['sphinx.ext.autodoc', 'gossip_directives']\n"
+        )
+        command = [sys.executable, "-m", "sphinx", "-Wq", "-b", "dummy", tmp_path, tmp_path / "out"]
+        return subprocess.run(command, capture_output=True, text=True, timeout=600, check=False)
+
+    current = build("index")
+    assert current.returncode == 0, current.stderr
+    stale = build("gone")  # an incremental build, which reads no page
+    assert stale.returncode != 0
+    assert "the key 'gone' of numbers.toml names no page" in stale.stderr
 
 
 def test_each_included_example_has_a_plain_link():
