@@ -34,7 +34,7 @@ The promises are in ``docs/process.rst``, unless another page is named.
     * Celery's shutdown signal: a worker's member leaves at exit.
     * The name of anyio's backend: a cancelled block is shielded while it drains (``shutdown.rst``).
     * OpenTelemetry's key for suppression: a suppressed call has no client span
-      (``monitor_rules.rst``).
+      (``monitor.rst``).
 ``fork``
     * Fork hooks: a child does not hold its parent's ports or store, nor reuse its nonces.
     * Trio's thread cache: a worker that uWSGI has forked can start a member (``frameworks.rst``).
@@ -45,19 +45,19 @@ The promises are in ``docs/process.rst``, unless another page is named.
     * A blocked SIGURG, a CPU timer and sleeps: calls and messages stay fast in a saturated loop.
 ``quiet_end``
     * ``Thread._invoke_excepthook``: a thread that offers a job ends with its member, without a
-      traceback (``job_rules.rst``).
+      traceback (``jobs.rst``).
     * An error filter in Sentry's global scope: the end of such a thread or task is not reported.
 ``recancel``
     * A weak reference to the cancellation, and ``_asyncio_future_blocking``: a function that
-      swallows its cancellation is cancelled again (``job_rules.rst``).
+      swallows its cancellation is cancelled again (``jobs.rst``).
 ``executor_work``
     * The stacks of all threads, and the executors' work items: after a timeout, a job waits for
-      its threads of ``asyncio.to_thread`` (``job_rules.rst``).
+      its threads of ``asyncio.to_thread`` (``jobs.rst``).
 ``job_frames``
     * The frames of a ``SystemExit``: a signal handler's exit ends the program, whereas a job's own
       exit ends only its run.
     * Bytecode and error texts: a function that needs the loop only to make the awaitable that it
-      returns still works (``job_rules.rst``).
+      returns still works (``jobs.rst``).
 ``django_connections``
     * Django's connections of a thread: jobs and handlers keep and release them as requests do
       (``frameworks.rst``).
