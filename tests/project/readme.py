@@ -13,6 +13,3 @@ def blocks(heading: str, language: str) -> list[str]:
     """Return the code blocks of one section of the README."""
     section = README.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
     return re.findall(rf"```{language}\n(.+?)```", section, re.DOTALL)
-
-
-(APP,) = blocks("With FastAPI", "python")

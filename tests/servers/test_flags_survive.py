@@ -1,4 +1,4 @@
-"""Under gunicorn, the flags of the README's example outlast the replacement of all workers."""
+"""Under gunicorn, the flags of the FastAPI tutorial outlast the replacement of all workers."""
 
 import os
 import signal
@@ -8,8 +8,8 @@ from contextlib import closing
 
 import pytest
 
-from tests.project.readme import APP
 from tests.project.terminal import PATIENCE, Terminal
+from tests.project.tutorial import app_after
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
@@ -21,7 +21,8 @@ REPORT = """
 @asynccontextmanager
 async def reporting(app):
     async with lifespan(app):
-        flags = ",".join(item.key for item in app.state.cluster.shared.items())
+        keys = [item.key for item in app.state.cluster.shared.items()]
+        flags = ",".join(key.removeprefix("flag/") for key in keys)
         os.write(1, f"worker {os.getpid()} {flags}\\n".encode())
         yield
 
@@ -62,7 +63,7 @@ def test_flags_survive_sighup_a_full_restart_and_sigkill_of_all_workers(tmp_path
     for package in ("fastapi", "gunicorn", "uvicorn_worker"):
         pytest.importorskip(package)
     with Terminal(tmp_path) as terminal:
-        terminal.save("app.py", APP + REPORT)
+        terminal.save("app.py", app_after(1) + REPORT)
         server = start(terminal)
         expect_workers(server, "")
 
