@@ -1,7 +1,7 @@
 """Generator of the program output that the manual shows. Run ``python docs/_ext/outputs.py``.
 
-It writes ``docs/api.rst`` and the files in ``docs/testing/output``, which the pages include. A test
-runs everything again and compares the results.
+It writes ``docs/reference/api/index.rst`` and the files in ``docs/testing/output``, which the pages
+include. A test runs everything again and compares the results.
 """
 
 from __future__ import annotations

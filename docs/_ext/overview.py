@@ -1,4 +1,4 @@
-"""Generator of ``api.rst``, the index of the API, which is readable without building the manual."""
+"""Generator of the index of the API, which is readable without building the manual."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ import trio_gossip as api
 OMITTED = ("publish", "end", "has_room", "items_set_aside", "restore")
 """Methods of classes other than ``Cluster`` that only the library or an upgrade calls."""
 
-PAGE = Path(__file__).resolve().parent.parent / "api.rst"
+PAGE = Path(__file__).resolve().parent.parent / "reference/api/index.rst"
 
 VARIANTS = ("_json", "_text")
 """Suffixes of the methods that encode and decode for a method that works with bytes."""
@@ -73,19 +73,20 @@ The page of each topic has the details, and the types of results and events. Imp
 .. toctree::
    :maxdepth: 1
 
-   api_member
-   api_membership
-   api_events
-   api_calls
-   api_jobs
-   api_pubsub
-   api_state
-   api_keys
-   api_diagnostics
-   api_errors
+   member
+   membership
+   events
+   calls
+   jobs
+   pubsub
+   state
+   keys
+   diagnostics
+   errors
+   transports
 
-:doc:`config` describes :class:`Config`, :doc:`without_trio` the member for threads,
-:doc:`testing/reference` the test kit, and :doc:`transports` the transports.
+:doc:`/reference/settings` describes :class:`Config`, :doc:`/guides/asyncio_and_threads` the member
+for threads, :doc:`/testing/reference` the test kit, and :doc:`transports` the transports.
 """
 
 

@@ -10,7 +10,7 @@ import pytest
 from tests.project.files import ROOT
 
 DOCS = ROOT / "docs"
-PAGES = ("api_member.rst", "api_membership.rst", "api_calls.rst")
+PAGES = ("reference/api/member.rst", "reference/api/membership.rst", "reference/api/calls.rst")
 
 
 @pytest.mark.long

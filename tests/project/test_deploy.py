@@ -158,7 +158,11 @@ def test_the_agent_accepts_the_systemd_unit_options(monkeypatch, secrets):
 def documented_commands() -> list[str]:
     """Return the arguments of each trio-gossip command in the pages and in the files."""
     found = []
-    for path in (DOCS / "deploy.rst", DOCS / "deploy_agents.rst", *project_files(FILES)):
+    for path in (
+        DOCS / "operate/deploy.rst",
+        DOCS / "operate/deploy_agents.rst",
+        *project_files(FILES),
+    ):
         lines = path.read_text().replace("\\\n", " ").splitlines()
         shown = [line for line in lines if re.match(r" +[$#] ", line)]
         quoted = re.findall(r"``trio-gossip ([^`]+)``", "\n".join(lines))
@@ -221,11 +225,11 @@ def test_ports_are_consistent_across_deployment_files():
         ("compose.yaml", "stop_grace_period: "),
         ("kubernetes.yaml", "terminationGracePeriodSeconds: "),
         ("trio-gossip.service", "TimeoutStopSec="),
-        ("../shutdown.rst", "--graceful-timeout "),
+        ("../operate/shutdown.rst", "--graceful-timeout "),
     ],
 )
 def test_grace_periods_cover_the_drain_and_leave_timeouts(name, setting, profile):
-    config, guide = profile(name="a"), text("../shutdown.rst")
+    config, guide = profile(name="a"), text("../operate/shutdown.rst")
     (seconds,) = re.findall(rf"{setting}(\d+)", text(name))
     (requests,) = re.findall(r"--timeout-graceful-shutdown (\d+)", guide)
     clean_up = max(3 * PRINTING_SECONDS, int(requests))  # for an agent and for uvicorn
@@ -453,7 +457,7 @@ def test_the_tls_example_prints_the_documented_output(tmp_path):
     certificates(tmp_path, "a.example", "b.example")
     example = DOCS / "examples" / "encryption_tls.py"
     printed = tool(sys.executable, example, cwd=tmp_path, timeout=PATIENCE)
-    assert f"$ python {example.name}\n   {printed}" in (DOCS / "encryption.rst").read_text()
+    assert f"$ python {example.name}\n   {printed}" in (DOCS / "operate/encryption.rst").read_text()
 
 
 # -- a user's own program ------------------------------------------------------------------------

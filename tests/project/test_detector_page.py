@@ -1,4 +1,4 @@
-"""The detection times in docs/detector.rst match seeded runs of the simulator."""
+"""The detection times in docs/guides/failure_detection.rst match seeded runs of the simulator."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from trio_gossip.testing import Simulation
 
 pytestmark = pytest.mark.long
 
-PAGE = (ROOT / "docs" / "detector.rst").read_text()
+PAGE = (ROOT / "docs" / "guides/failure_detection.rst").read_text()
 PROFILES = ("lan", "fast", "safe", "wan", "local")
 SEEDS = range(3)
 

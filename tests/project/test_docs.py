@@ -36,7 +36,7 @@ DOCS = ROOT / "docs"
 PACKAGES = (trio_gossip, trio_gossip_transports, trio_gossip.testing)
 PAGES = project_files(DOCS, ".rst")
 FILES = [ROOT / name for name in ("README.md", "CONTRIBUTING.md", "ARCHITECTURE.md")]
-LIMITS = (DOCS / "limits.rst").read_text()
+LIMITS = (DOCS / "reference/limits.rst").read_text()
 
 
 def load(folder: str, name: str) -> ModuleType:
@@ -97,6 +97,15 @@ def test_every_file_that_a_page_links_or_includes_exists(path: Path):
         assert (path.parent / link).exists(), link
 
 
+@pytest.mark.parametrize("path", [*FILES, ROOT / "benchmarks" / "README.md"], ids=lambda p: p.name)
+def test_every_section_that_a_markdown_file_links_exists(path: Path):
+    for name, anchor in re.findall(r"\]\((?!https?://)([^)#]*)#([^)]+)\)", path.read_text()):
+        text = (path.parent / (name or path.name)).read_text()
+        titles = re.findall(r"(?m)^#+ (.+)$", text) + re.findall(r"(?m)^(.+)\n[-=~]{3,}$", text)
+        anchors = [re.sub(r"[^\w -]", "", title).lower().replace(" ", "-") for title in titles]
+        assert anchor in anchors, name
+
+
 # -- examples ---------------------------------------------------------------------------
 
 
@@ -124,12 +133,12 @@ def test_the_code_in_the_pages_is_python_and_uses_names_that_exist(path: Path):
                 assert {alias.name for alias in node.names} <= {*known[node.module]}
 
 
-QUICK_START = python_blocks(DOCS / "quickstart.rst")
+QUICK_START = python_blocks(DOCS / "start/quickstart.rst")
 
 
 @pytest.mark.parametrize("block", QUICK_START, ids=range(len(QUICK_START)))
 def test_each_snippet_of_the_quick_start_has_its_imports(block: str):
-    module = symtable.symtable(block, "quickstart.rst", "exec")
+    module = symtable.symtable(block, "start/quickstart.rst", "exec")
     defined = {each.get_name() for each in module.get_symbols() if each.is_local()}
     scopes = [module]
     for scope in scopes:
@@ -168,7 +177,9 @@ async def test_the_in_memory_example_reports_a_failure_as_documented(autojump_cl
     # Either member may detect the failure first, so the page and the output match a pattern.
     why = "its host reports that the process is gone; suspected by [ab](, confirmed by [ab])?"
     shape = re.compile(rf" *\d+ s ago: c (joined: [a-z ]+|(suspected|failed): {why})")
-    shown = re.findall(r"^   (.+ s ago: .+)$", (DOCS / "transports.rst").read_text(), re.MULTILINE)
+    shown = re.findall(
+        r"^   (.+ s ago: .+)$", (DOCS / "reference/api/transports.rst").read_text(), re.MULTILINE
+    )
     assert len(shown) == len(history)
     for line in (*shown, *history):
         assert shape.fullmatch(line), line
@@ -177,7 +188,7 @@ async def test_the_in_memory_example_reports_a_failure_as_documented(autojump_cl
 def test_the_example_that_drives_the_engine_prints_what_the_page_shows():
     example = load("examples", "drive_engine")
     lines = example.main()
-    page = (DOCS / "engine.rst").read_text()
+    page = (DOCS / "internals/engine.rst").read_text()
     assert "\n".join(f"    {line}" for line in lines) in page
     assert example.main() == lines, "the same seed must give the same run"
 
@@ -242,7 +253,7 @@ def shown_limits(page: str) -> list[str]:
 @pytest.mark.long
 @pytest.mark.lint
 def test_every_limit_in_the_code_belongs_to_one_table_of_the_limits_page():
-    modules = shown_limits("limits.rst")
+    modules = shown_limits("reference/limits.rst")
     for name in bounds.limits():
         assert sum(name.startswith(f"{module}.") for module in modules) == 1, name
 
@@ -272,7 +283,9 @@ def test_max_settings_constants_and_caches_are_recognized_as_limits():
 @pytest.mark.long
 @pytest.mark.lint
 def test_the_limits_page_omits_only_caches_and_internal_timers():
-    rows = {name for wanted in shown_limits("limits.rst") for name in bounds.listed(wanted)}
+    rows = {
+        name for wanted in shown_limits("reference/limits.rst") for name in bounds.listed(wanted)
+    }
     caches = {f"{module}.{name}" for module, name in bounds.caches()}
     assert set(bounds.limits()) - rows == caches | bounds.INTERNAL_TIMERS
     for name in rows:
@@ -301,8 +314,17 @@ def test_the_readme_links_to_a_plain_table_of_limits_whose_numbers_are_all_check
 
 
 def test_the_guides_write_their_numbers_out():
-    experts = re.findall(r"^   (?:\w+/)?(\w+)$", (DOCS / "experts.rst").read_text(), re.MULTILINE)
-    assert {path.stem for path in PAGES if ":bound:" in path.read_text()} <= set(experts)
+    with_roles = [path for path in PAGES if ":bound:" in path.read_text()]
+    assert {path.relative_to(DOCS).parts[0] for path in with_roles} <= {"reference", "internals"}
+
+
+def test_the_sidebar_has_a_section_for_each_folder_of_pages():
+    index = (DOCS / "index.rst").read_text()
+    sections = dict(re.findall(r":caption: (\w+)\n   :hidden:\n\n((?:   .+\n)+)", index))
+    for caption, pages in sections.items():
+        assert {page.partition("/")[0] for page in pages.split()} == {caption.lower()}
+    entries = {path.relative_to(DOCS).parts[0] for path in PAGES}
+    assert entries == {"index.rst", *map(str.lower, sections)}
 
 
 @pytest.mark.parametrize("page", sources.NUMBERS)
@@ -417,7 +439,7 @@ def test_limits_named_in_counter_descriptions_exist_and_are_unambiguous():
 
 
 def test_every_term_in_the_claim_precedence_table_is_explained():
-    page = (DOCS / "gossip_rules.rst").read_text()
+    page = (DOCS / "internals/gossip.rst").read_text()
     cells = {
         word
         for row in list(precedence.table())[1:]

@@ -11,12 +11,12 @@ from tests.project.files import ROOT
 from tests.project.terminal import Terminal
 from trio_gossip import Config, open_member
 
-PAGE = (ROOT / "docs" / "differences.rst").read_text()
+PAGE = (ROOT / "docs" / "start/from_memberlist.rst").read_text()
 
 
 @pytest.fixture
 def terminal(tmp_path):
-    for example in re.findall(r"<(examples/.+)>`__", PAGE):
+    for example in re.findall(r"<\.\./(examples/.+)>`__", PAGE):
         shutil.copy(ROOT / "docs" / example, tmp_path)
     with Terminal(tmp_path) as terminal:
         yield terminal

@@ -1,4 +1,4 @@
-"""The threat table of docs/security.rst holds, cell by cell.
+"""The threat table of docs/operate/security.rst holds, cell by cell.
 
 Each attack runs against two members on an in-memory network. Dropping needs no test, since anybody
 on the path can drop traffic. ``tests/transports/test_floods.py`` covers floods, and
@@ -23,7 +23,7 @@ from trio_gossip import Address, Transport
 from trio_gossip_transports import EncryptedTransport, Keyring, MemoryNetwork
 from trio_gossip_transports._tls.transport import TLSTransport
 
-PAGE = (Path(__file__).resolve().parents[2] / "docs" / "security.rst").read_text()
+PAGE = (Path(__file__).resolve().parents[2] / "docs" / "operate/security.rst").read_text()
 TABLE = PAGE[PAGE.index("* - mode") : PAGE.index("*Floods* are")]
 ROWS = [
     [" ".join(cell.split()) for cell in re.split(r"\n +- ", row)] for row in TABLE.split("* - ")[1:]

@@ -20,7 +20,9 @@ from trio_gossip_transports import MemoryNetwork
 
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
 
-QUOTED = re.findall(r"(?m)^``(.+)``\n   \S", (ROOT / "docs" / "troubleshooting.rst").read_text())
+QUOTED = re.findall(
+    r"(?m)^``(.+)``\n   \S", (ROOT / "docs" / "operate/troubleshooting.rst").read_text()
+)
 
 
 async def until_stopped(method, *args, **options):

@@ -10,7 +10,7 @@ from tests.project.terminal import Terminal, split_session
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
-PAGE = (ROOT / "docs" / "tutorial_trio.rst").read_text()
+PAGE = (ROOT / "docs" / "start/tutorial_trio.rst").read_text()
 
 
 def blocks(step, language):

@@ -5,7 +5,7 @@ from textwrap import dedent, indent
 
 from tests.project.files import ROOT
 
-PAGE = (ROOT / "docs" / "tutorial.rst").read_text()
+PAGE = (ROOT / "docs" / "start/tutorial_fastapi.rst").read_text()
 
 
 def blocks(step, language):

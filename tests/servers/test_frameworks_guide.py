@@ -12,7 +12,7 @@ from trio_gossip import MemberFailed, MemberLeft, start_member
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
-PAGE = (ROOT / "docs" / "frameworks.rst").read_text()
+PAGE = (ROOT / "docs" / "guides/frameworks.rst").read_text()
 
 
 def block(heading, language):

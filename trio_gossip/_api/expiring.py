@@ -145,7 +145,7 @@ class ExpiringView(TypedShared[StateItem, Changes], ABC):
 @exported_from("trio_gossip")
 @named_in_errors("ExpiringMap")
 class ExpiringMap(ExpiringView[StateChanges]):
-    """A last-writer-wins map whose keys expire; see :doc:`expiring`.
+    """A last-writer-wins map whose keys expire; see :doc:`/guides/expiring`.
 
     Get one from :meth:`Cluster.expiring`. Only :meth:`flush` waits for the network.
     """
@@ -208,7 +208,7 @@ class ExpiringMixin:
     """The maps that the program has opened, by name."""
 
     def expiring(self, name: str, *, ttl: Duration) -> ExpiringMap:
-        """Return a map whose keys expire; see :doc:`expiring`.
+        """Return a map whose keys expire; see :doc:`/guides/expiring`.
 
         Args:
             name: The map's name, of 1 to 64 bytes.

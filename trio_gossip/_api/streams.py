@@ -65,7 +65,7 @@ class StreamsMixin(CallsMixin):
     def stream(
         self, member: Member | str, name: Any, payload: Any = b"", **options: Unpack[AskOptions]
     ) -> AsyncBlock[Any]:
-        """Call a handler that yields, and iterate over its items; see :doc:`streams`.
+        """Call a handler that yields, and iterate over its items; see :doc:`/guides/streams`.
 
         The arguments are those of :meth:`ask`, with a :class:`StreamCall` as the declaration.
         ``timeout`` covers the whole stream. Leaving the block cancels the call.

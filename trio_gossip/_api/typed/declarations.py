@@ -117,7 +117,7 @@ class BaseCall(Generic[Request, Response_co]):
 
 @exported_from("trio_gossip")
 class Call(BaseCall[Request, Response_co]):
-    """A handler's name and types. Pass it where you would pass the name; see :doc:`calls`.
+    """A handler's name and types. Pass it where you would pass the name; see :doc:`/guides/calls`.
 
     Args:
         name: The handler's name.
@@ -132,7 +132,7 @@ class Call(BaseCall[Request, Response_co]):
 
 @exported_from("trio_gossip")
 class StreamCall(BaseCall[Request, Response_co]):
-    """The declaration of a call whose handler yields items; see :doc:`streams`.
+    """The declaration of a call whose handler yields items; see :doc:`/guides/streams`.
 
     The arguments are those of :class:`Call`, and ``response`` is the type of one item.
     """
@@ -205,7 +205,7 @@ class _Template:
 
 @exported_from("trio_gossip")
 class Topic(_Template, Generic[Value]):
-    """A topic's name and type. Pass it where you would pass the name; see :doc:`pubsub`.
+    """A topic's name and type. Pass it where you would pass the name; see :doc:`/guides/pubsub`.
 
     Args:
         name: The topic's name. It may have variable parts, as in ``"moves/{room}"``.

@@ -12,8 +12,9 @@ class DetectorConfig:
     """Settings that control how failures are detected, and how long each kind is tolerated.
 
     Times are in seconds. The first group of fields configures the default detector (see
-    ``docs/detector_rules.rst``). The second group configures ``detector="memberlist"``. A member
-    logs a warning at startup for each setting that its detector ignores.
+    ``docs/internals/probes_and_suspicions.rst``). The second group configures
+    ``detector="memberlist"``. A member logs a warning at startup for each setting that its detector
+    ignores.
     """
 
     detector: Literal["evidence", "memberlist"] = "evidence"

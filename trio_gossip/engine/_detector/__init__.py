@@ -7,6 +7,6 @@ recovery or failure. ``lifelines`` and ``fast_probe`` detect a crash without wai
 ``lifeguard`` replaces all of these with memberlist's rules. ``responder`` (acks and ping-reqs) and
 ``reachability`` (a self-check) work with both detectors.
 
-A detector changes the membership table only through ``_claims``. ``docs/detector_rules.rst`` describes
-the protocol.
+A detector changes the membership table only through ``_claims``.
+``docs/internals/probes_and_suspicions.rst`` describes the protocol.
 """

@@ -6,8 +6,8 @@ cluster. It depends on the evidence instead: short for a closed port, longer for
 longest for a paused process. It is also scaled by the local health score.
 
 An accuser's evidence only ever rises, in the order ``SILENT``, ``STALLED``, ``REFUSED``. A deadline
-is never earlier than ``min_public`` after the suspicion became public here. ``docs/detector_rules.rst``
-has the formula.
+is never earlier than ``min_public`` after the suspicion became public here.
+``docs/internals/probes_and_suspicions.rst`` has the formula.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """The encoding of a job's record, in messages and in the store.
 
-``docs/wire_services.rst`` specifies it: a header, and then the parts that the header's flags name.
+``docs/internals/wire_services.rst`` specifies it: a header, and then the parts that the header's
+flags name.
 """
 
 from __future__ import annotations

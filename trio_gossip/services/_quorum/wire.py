@@ -1,4 +1,7 @@
-"""The datagrams in which members compare their settings; see ``docs/wire_services.rst``."""
+"""The datagrams in which members compare their settings.
+
+``docs/internals/wire_services.rst`` specifies them.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Replicated key-value state: eventually consistent, and the last writer wins.
 
-``docs/state_rules.rst`` has the rules. ``catch_up.py`` decides whether a member lacks the state,
-and ``lineage.py`` warns of old and foreign stores.
+``docs/internals/state_replication.rst`` has the rules. ``catch_up.py`` decides whether a member
+lacks the state, and ``lineage.py`` warns of old and foreign stores.
 
 ``tests/services/state/test_schedules.py`` breaks each rule on purpose. ``test_shared.py`` and
 ``test_stored.py`` beside it check shared keys in random histories, and

@@ -107,7 +107,7 @@ class HostNetwork(FaultyNetwork):
         return self._fault("unresolvable", name, lambda: self._names.outages.remove(outage))
 
     def lock_store(self, host: Place) -> Fault:
-        """Lock the :doc:`stores </store>` of a host, so that no member can read or write them."""
+        """Lock a host's :doc:`stores </guides/store>`, so that no member can read or write them."""
         owner = self._host(host)
         self._locks.append(owner)
         return self._fault("lock_store", owner, lambda: self._locks.remove(owner))

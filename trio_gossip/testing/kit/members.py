@@ -147,8 +147,8 @@ class MemberNetwork(HostNetwork):
             names: The names of the members and of their hosts.
             config: A factory that is called with ``name=``, such as ``Config.wan``, or one
                 configuration for all members.
-            store: The path of each member's :doc:`store </store>` on its own host. The file exists
-                only in this network's memory, and survives crashes and restarts.
+            store: The path of each member's :doc:`store </guides/store>` on its own host. The file
+                exists only in this network's memory, and survives crashes and restarts.
             changes: Settings to override, such as ``drain_timeout=20``. ``keyring``, ``label``,
                 ``accept_plain`` and ``send_plain`` are accepted too; see :ref:`test-keys`.
 
