@@ -55,6 +55,7 @@ class _StreamReader:
         self._error = error  # kept, so that a further read cannot take the stream for complete
         self._batch.clear()
         self._cancel()
+        self._inlet.release()
 
     def _begin_wait(self) -> None:
         """Become the stream's only waiting reader. The caller releases ``_waiting``."""

@@ -39,7 +39,7 @@ from trio_gossip._api.typed.declarations import BaseCall, Request, Response, Str
 from trio_gossip._api.typed.streams import encode_request
 from trio_gossip._model.members import Member
 from trio_gossip._runtime.rpc.streaming import receive_items
-from trio_gossip.services._rpc.items import Inlet
+from trio_gossip.services._rpc.items import Inlet, ToMember
 
 AsyncBlock: TypeAlias = AbstractAsyncContextManager[AsyncIterator[Response]]
 
@@ -143,6 +143,11 @@ class StreamsMixin(CallsMixin):
         ask = getattr(self, method.replace("stream", "ask"))
         return call, partial(ask, target, name, payload, **options)
 
+    def _new_inlet(self, post: ToMember) -> Inlet:
+        """Return the inlet for a reader that reaches the member's thread by ``post``."""
+        driver = self._driver
+        return Inlet(post, driver.config.message_bytes_max, driver.rpc_server.window_budget)
+
     @asynccontextmanager
     async def _stream(
         self, method: str, target: object, name: Any, request: Any, options: Mapping[str, Any]
@@ -151,7 +156,7 @@ class StreamsMixin(CallsMixin):
         call, ask = self._prepare_stream(method, target, name, request, options)
         await self._driver.check_running()
         # The reader runs in the member's own thread, so the inlet can call functions directly.
-        inlet = Inlet(operator.call, self._driver.config.message_bytes_max)
+        inlet = self._new_inlet(operator.call)
         scope = trio.CancelScope()
 
         async def receive() -> None:

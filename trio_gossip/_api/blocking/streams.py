@@ -32,7 +32,6 @@ from trio_gossip._api.typed.declarations import Request, Response, StreamCall
 from trio_gossip._model.errors import ClusterStoppedError
 from trio_gossip._model.members import Member
 from trio_gossip._runtime.rpc.streaming import receive_items
-from trio_gossip.services._rpc.items import Inlet
 
 Block: TypeAlias = AbstractContextManager[Iterator[Response]]
 
@@ -131,7 +130,7 @@ class StreamsProxy(CallsProxy):
     ) -> Generator[Any]:
         call, ask = self._inside._prepare_stream(method, target, name, *args)
         driver = self._inside._driver
-        inlet = Inlet(self._thread.soon_if_running, driver.config.message_bytes_max)
+        inlet = self._inside._new_inlet(self._thread.soon_if_running)
         awaited_members = partial(driver.rpc_client.members_asked_for, inlet)
         backend = self._backend.for_reading(method, call.name if call else name, awaited_members)
         task = self._thread.start(receive_items, inlet, ask)

@@ -19,14 +19,11 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from trio_gossip._model.errors import AnswerError
 from trio_gossip.codec import DecodeError
+from trio_gossip.services._rpc.window import STREAM_WINDOW_BYTES, WIDE_WINDOW_BYTES, Window
 
 if TYPE_CHECKING:
     from trio_gossip.services._rpc.channel import Channel
-
-STREAM_WINDOW_BYTES: Final = 64 * 1024
-"""Maximum bytes of a streaming call that are sent before its reader takes them. Beyond it, the
-handler pauses at its ``yield``.
-"""
+    from trio_gossip.services._rpc.window import WindowBudget
 
 _LENGTH: Final = Struct("!I")
 
@@ -105,9 +102,23 @@ class Outlet(_End):
         self._produced = 0
         self._sent = 0
         self._read = 0
+        self._limit = STREAM_WINDOW_BYTES
+        """The total at which the reader's window ends."""
+        self._pause_at = STREAM_WINDOW_BYTES
+        """The total at which the handler has to wait, for the reader or for the connection."""
 
     def is_ready(self) -> bool:
-        return self._produced - self._read < STREAM_WINDOW_BYTES
+        return self._produced < self._pause_at
+
+    @property
+    def is_window_full(self) -> bool:
+        """Return whether the handler has to wait for the reader."""
+        return self._produced >= self._limit
+
+    @property
+    def has_more(self) -> bool:
+        """Return whether ``data_to_send`` has left bytes that fit the window."""
+        return bool(self._unsent) and self._sent < self._limit
 
     def put(self, item: object) -> bool:
         """Queue an item. Return False if the handler has to ``wait``, even after its last item.
@@ -141,25 +152,30 @@ class Outlet(_End):
         """Return whether the items of the last ``flush`` have reached the transport."""
         return self._channel.batches_written >= self._batches_needed
 
-    def data_to_send(self) -> bytes:
-        """Return the queued bytes that fit the window."""
+    def data_to_send(self, extra: int = 0) -> bytes:
+        """Return the queued bytes that fit the initial window, and ``extra`` of a wider one."""
         self._is_due = False  # first, so that an item that misses this batch asks for another
         self._unsent += self._pop_parts()
-        room = self._read + STREAM_WINDOW_BYTES - self._sent
+        initial_room = max(self._read + STREAM_WINDOW_BYTES - self._sent, 0)
+        room = min(initial_room + extra, self._limit - self._sent)
         data = bytes(self._unsent[:room])
         del self._unsent[: len(data)]
         self._sent += len(data)
+        if self._pause_at < self._limit:
+            # A wide window is for bytes under way. They must not pile up in this member.
+            self._pause_at = min(self._limit, self._sent + STREAM_WINDOW_BYTES)
+            self._wake()
         return data
 
-    def on_read(self, total: int) -> None:
-        """Move the window, since the reader has taken ``total`` bytes."""
+    def on_read(self, total: int, window: int) -> None:
+        """Record that the reader has taken ``total`` bytes, and allows ``window`` more."""
         # A report must be news, and the reader cannot have taken more than was sent.
         if not self._read < total <= self._sent:
             raise DecodeError("field")
         self._read = total
+        self._limit = max(self._limit, total + min(window, WIDE_WINDOW_BYTES))
         self._due.append(self)
         self._flush()
-        self._wake()
 
 
 class Inlet(_End):
@@ -167,10 +183,12 @@ class Inlet(_End):
 
     Attributes:
         received: The bytes that have arrived. After the first, the call must not be retried.
+        window: What the handler may send. Only the member's thread uses it.
     """
 
-    def __init__(self, post: ToMember, item_max: int) -> None:
+    def __init__(self, post: ToMember, item_max: int, budget: WindowBudget | None = None) -> None:
         super().__init__(post, item_max)
+        self.window = Window(budget)
         self.received = 0
         self._read = 0
         self._reported = 0
@@ -185,11 +203,13 @@ class Inlet(_End):
 
     def receive_data(self, data: bytes, report: Callable[[int], None]) -> None:
         """Queue bytes for the reader. ``report`` tells their sender how many it has taken."""
-        room = self._reported + STREAM_WINDOW_BYTES - self.received
+        room = max(self._reported + STREAM_WINDOW_BYTES, self.window.limit) - self.received
         if not 0 < len(data) <= room:
             raise DecodeError("field")
         self.received += len(data)
         self._report = report
+        if self._waiter:
+            self.window.has_reader_waited = True
         self._parts.append(data)
         self._wake()
 
@@ -199,24 +219,44 @@ class Inlet(_End):
             self._error = error
             self.close()
 
+    def release(self) -> None:
+        """Give up a wide window, since the reader takes no more."""
+        if self._reported:  # only a report widens it, so a short stream need not cross threads
+            self.post(self.window.release)
+
     def take(self) -> list[bytes] | None:
-        """Return the items that have arrived. After the last, return None or raise the error."""
+        """Return the next batch of items. After the last, return None or raise the error."""
         is_closed = self.is_closed  # first, or the last items could arrive unseen
-        data = self._pop_parts()
+        data = self._pop_batch()
         self._partial += data
         self._read += len(data)
         items = self._split()
-        # Report after half a window, so that the sender can go on while the report travels.
+        # Report after half of the initial window, so that the sender can go on while the report
+        # travels. A wide window is no reason to wait longer: senders before 0.11 ignore it.
         if self._read - self._reported >= STREAM_WINDOW_BYTES // 2:
             self._reported = self._read
             self.post(partial(self._report, self._read))
-        if items or not is_closed:
+        if items or self._parts or not is_closed:
             return items
+        self.release()
         if self._error is not None:
             raise self._error
         if self._partial:
             raise AnswerError("the stream ended in the middle of an item")
         return None
+
+    def _pop_batch(self) -> bytes:
+        """Remove about one initial window of bytes.
+
+        What is taken counts as read. Taking a whole wide window would double its memory, and
+        splitting it into short items would block the loop.
+        """
+        if self.received - self._read <= STREAM_WINDOW_BYTES:
+            return self._pop_parts()
+        batch = bytearray()
+        while self._parts and len(batch) < STREAM_WINDOW_BYTES:
+            batch += self._parts.popleft()
+        return bytes(batch)
 
     def _split(self) -> list[bytes]:
         """Remove the complete items from the front of ``_partial``, and return them."""
