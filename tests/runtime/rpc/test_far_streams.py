@@ -109,20 +109,25 @@ async def test_a_stream_goes_on_when_another_holds_the_whole_budget(open_pair, m
 
 
 async def test_a_stream_delays_small_calls_no_more_than_a_large_call(open_pair):
+    async def time_call(durations):
+        began = trio.current_time()
+        await pair.reader.ask("b", "bytes", b"1")
+        durations.append(trio.current_time() - began)
+
     async def longest_call_during(transfer, *args):
-        longest = 0
+        durations = []
         async with trio.open_nursery() as nursery:
             nursery.start_soon(transfer, *args)
-            while nursery.child_tasks:
-                began = trio.current_time()
-                await pair.reader.ask("b", "bytes", b"1")
-                longest = max(longest, trio.current_time() - began)
-        return longest
+            # Calls that follow each other would fall into step with the chunks, and miss the worst.
+            for _ in range(60):
+                nursery.start_soon(time_call, durations)
+                await trio.sleep(0.04)
+        return max(durations)
 
     async with open_pair(mbit=20, buffer_bytes=2**18) as pair:
         await pair.reader.ask("b", "bytes", b"1")
-        beside_call = await longest_call_during(pair.reader.ask, "b", "bytes", b"8000000")
-        assert await longest_call_during(pair.read_all, 500) <= beside_call
+        beside_call = await longest_call_during(pair.reader.ask, "b", "bytes", b"4000000")
+        assert await longest_call_during(pair.read_all, 250) <= beside_call
 
 
 @pytest.mark.history(6, quick=1)
