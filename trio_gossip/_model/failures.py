@@ -88,7 +88,7 @@ class Evidence(IntEnum):
     SILENT = 0
     """There was no response at all: the host is down, or unreachable over both UDP and TCP."""
     STALLED = 1
-    """The host's kernel accepts connections, but the process does not respond."""
+    """The host's kernel accepts connections, but the process does not respond in time."""
     REFUSED = 2
     """The port is closed (TCP reset or ICMP port unreachable), so the process is gone."""
 

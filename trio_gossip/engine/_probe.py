@@ -20,6 +20,7 @@ from trio_gossip._model.errors import PeerUnreachableError
 from trio_gossip._model.failures import Evidence
 from trio_gossip._util.lru import LRUDict
 from trio_gossip.codec.messages import BUDGET_MS_MAX, IndirectPing, Ping, Suspect
+from trio_gossip.engine._turn.lateness import TimedAck
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -47,6 +48,11 @@ FINISHED_MAX: Final = 256
 rather than forged. Beyond it, the oldest is forgotten.
 """
 
+OVERDUE_MAX: Final = 256
+"""Maximum number of ended probes whose direct ack is still timed if it arrives. Beyond it, the
+oldest is forgotten, and its ack only counts as ``ack_unexpected``.
+"""
+
 LOOK_FOR_SECONDS: Final = 1.5
 """Seconds that ``Engine.look_for`` waits for a member to respond."""
 
@@ -68,6 +74,8 @@ class Probe(ABC):
     Attributes:
         began: Engine time at which the probe was created.
         sequence: Sequence number of the direct pings, until they are acked.
+        pinged: Engine time of the first ping with that number.
+        timed: The member, if its direct acks are to be timed, even after the probe has ended.
         intermediaries: The intermediaries, by the sequence number that each was given. That number
             identifies an intermediary, whichever address its packets come from.
         nacks: The evidence from intermediaries that did not reach the member, by their names.
@@ -88,6 +96,8 @@ class Probe(ABC):
         self.address = address
         self.began = self._context.now
         self.sequence: int | None = None
+        self.pinged = self.began
+        self.timed: Member | None = None
         self.intermediaries: dict[int, Member] = {}
         self.nacks: dict[str, Evidence] = {}
         self.stream: ExchangeId | None = None
@@ -101,6 +111,7 @@ class Probe(ABC):
         """
         if self.sequence is None:
             self.sequence = self._probes.draw(self, self._reserved)
+            self.pinged = self._context.now
         return self.sequence
 
     def ping(self, held: Claim | None = None, *, piggyback: bool = False) -> None:
@@ -160,6 +171,7 @@ class Probe(ABC):
     def end(self) -> None:
         """End the probe, releasing its sequence numbers, timer and stream."""
         probes = self._probes
+        probes.expect_late_ack(self)
         probes.release(self.sequence)
         for sequence in self.intermediaries:
             probes.release(sequence)
@@ -257,6 +269,10 @@ class ProbeTable:
         """The probes that have a timer, by id."""
         self._numbers: dict[int, Probe] = {}
         self._finished: LRUDict[int, None] = LRUDict()
+        self._overdue: LRUDict[int, tuple[Member, float]] = LRUDict()
+        """The target and ping time of timed probes that ended without a direct ack, by number."""
+        self.on_timed_ack: Callable[[TimedAck], None] = lambda _: None
+        """Called with each direct ack of a timed probe, after the probe has handled it."""
 
     def __len__(self) -> int:
         """Return the number of sequence numbers that await an ack."""
@@ -310,6 +326,11 @@ class ProbeTable:
         else:
             self._finished.put(sequence, None, FINISHED_MAX)
 
+    def expect_late_ack(self, probe: Probe) -> None:
+        """Remember the direct ping of a timed probe that is ending, unless it was acked."""
+        if probe.timed is not None and probe.sequence is not None:
+            self._overdue.put(probe.sequence, (probe.timed, probe.pinged), OVERDUE_MAX)
+
     def on_ack(self, ack: Ack, source: Address) -> tuple[Address, bool] | None:
         """Route an ack to its probe.
 
@@ -320,6 +341,9 @@ class ProbeTable:
         probe = self._numbers.get(ack.sequence)
         if probe is None:
             context.counters.increment("ack_unexpected")
+            if ack.sequence in self._overdue:
+                member, pinged = self._overdue.pop(ack.sequence)
+                self.on_timed_ack(TimedAck(member, pinged, context.now, is_late=True))
             return None
         self.release(ack.sequence)
         intermediary = probe.intermediaries.get(ack.sequence)
@@ -330,6 +354,8 @@ class ProbeTable:
         if probe.compares:  # other probes test addresses at which the member may not be
             source = context.learn_source(source, probe.address)
         probe.answered(Way.DIRECT)
+        if probe.timed is not None:
+            self.on_timed_ack(TimedAck(probe.timed, probe.pinged, context.now, is_late=False))
         return source, probe.compares and source == probe.address
 
     def on_nack(self, nack: Nack) -> None:

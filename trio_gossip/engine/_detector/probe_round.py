@@ -140,6 +140,7 @@ class ProbeRound(DetectorProbe):
         self._stage: Collection[str] = ()
         """The intermediaries of the current stage. Those of earlier stages may still respond."""
         self._used: Collection[str] = ()
+        self.timed = target
         self.accused = accused
         self.own = Evidence.SILENT
         self.lifeline_broke = False
@@ -216,9 +217,9 @@ class ProbeRound(DetectorProbe):
         context = self._context
         self.record_ack(way, is_prompt=self._next is RoundStep.REPEAT)
         if way is Way.DIRECT:
-            context.round_trips.record(
-                self.name, context.now - self.began, is_late=self._stages > 0
-            )
+            # A distant member must not lengthen the timeout of members that have no estimate yet.
+            is_late = self._stages > 0 or context.lateness.is_distant(self.target)
+            context.round_trips.record(self.name, context.now - self.began, is_late=is_late)
         if way is not Way.INTERMEDIARY:
             context.paths.answered(self.name, by_stream=way is Way.STREAM)
         context.awareness.apply(-1)

@@ -83,6 +83,7 @@ class Reprobe(Probe):
         self._suspicion = suspicion
         self._pings = 0
         self._rechecks = 0
+        self.timed = entry.member
         self.heard = -math.inf
         self.recheck: ProbeRound | None = None
 

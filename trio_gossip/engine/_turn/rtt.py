@@ -73,13 +73,18 @@ class RoundTrips:
             smooth += (seconds - smooth) / 8
         self._peers[name] = (smooth, spread)
 
+    def replace(self, name: str, seconds: float) -> None:
+        """Restart a member's estimate from one sample, because its path has changed."""
+        self.forget(name)
+        self.record(name, seconds, is_late=True)
+
     def usual(self, name: str) -> float | None:
         """Return a member's smoothed round-trip time in seconds, or None if it is unknown."""
         known = self._peers.get(name)
         return None if known is None else known[0]
 
     def forget(self, name: str) -> None:
-        """Discard the estimate for a member that has been reaped."""
+        """Discard a member's estimate, as when it is reaped."""
         self._peers.pop(name, None)
 
     def quick(self, name: str) -> float:
