@@ -32,6 +32,9 @@ class Plane(Protocol):
     member rejects.
 
     The planes of one member must use different hash keys, because their digests are added together.
+
+    A plane may also have the attribute ``is_filling``. It is true while a transfer of all records
+    is making progress. Anti-entropy then skips the plane, since a repair would double the work.
     """
 
     @property

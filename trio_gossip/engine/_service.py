@@ -251,6 +251,9 @@ class Service(ABC):
         del key
         return False
 
+    def _response_arriving(self, member: str) -> None:  # noqa: B027 - only the state service is told
+        """Handle the arrival of a part of a response from ``member``."""
+
     def is_own_broadcast(self, key: object) -> bool:
         """Return whether the queued update with this key is a broadcast of the local application.
 
