@@ -17,6 +17,7 @@ from trio_gossip._util.token_bucket import TokenBucket
 from trio_gossip.codec import DecodeError
 from trio_gossip.services._topics import wire
 from trio_gossip.services._topics.log import LOG_BYTES_MAX, LogEntry, MessageLog
+from trio_gossip.services._topics.patience import Pings
 from trio_gossip.services._topics.wire import BATCH_BYTES, NEVER, TOPICS_MAX, TopicChannel
 
 if TYPE_CHECKING:
@@ -81,6 +82,7 @@ class Reader(TopicChannel):
     Attributes:
         numbers: The topics that are being sent, with the reader's number for each topic.
         confirmed: The stamp up to which the reader has confirmed that it has all its messages.
+        pings: The pings by which flushes check that the reader is running.
     """
 
     def __init__(self, publisher: Publisher, name: str, life: int, budget: TokenBucket) -> None:
@@ -88,6 +90,7 @@ class Reader(TopicChannel):
         self.name = name
         self.numbers: dict[bytes, int] = {}
         self.confirmed = NEVER
+        self.pings = Pings()
         self._publisher = publisher
         self._budget = budget
         self._requested: dict[bytes, _TopicRequest] = {}
@@ -101,6 +104,11 @@ class Reader(TopicChannel):
         """A stamp that is not before any message or gap that the reader may have received."""
         self._owes_mark = False
         """Whether a watermark was put off, and must precede the next message."""
+
+    @property
+    def is_behind(self) -> bool:
+        """Return whether the writer waits for the stream, or has more than a batch to write."""
+        return self.is_writing or self.backlog > 0
 
     def send(self, kind: int, number: int, stamp: int, body: bytes = b"") -> None:
         """Queue a message, a batch or a gap."""

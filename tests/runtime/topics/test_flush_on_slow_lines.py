@@ -1,0 +1,153 @@
+"""A flush or a leave waits for a subscriber that is reading, and for no other."""
+
+import random
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+from tests.runtime.topics.reading import counters, read
+from tests.slow_lines import slow_lines
+from trio_gossip import Config, Keyring
+from trio_gossip._runtime.topics.flush import RETRY_SECONDS, STALLED_SECONDS
+from trio_gossip.services._topics.log import LOG_SECONDS
+from trio_gossip.services._topics.patience import PINGS_PER_STALL, TRANSIT_SECONDS_MAX
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture
+def pair(gossip_network, monkeypatch):
+    """Return a function that opens a publisher, a subscriber and its subscription."""
+
+    @asynccontextmanager
+    async def open_pair(mbit=0.5, latency=0.001, buffer_bytes=2**22, **settings):
+        slow_lines(monkeypatch, mbit=mbit, buffer_bytes=buffer_bytes)
+        gossip_network.set_faults(latency=latency)
+        async with gossip_network.clusters("a", "b", **settings) as (a, b):
+            with b.subscribe("t", gaps=True) as messages:
+                await trio.sleep(10)
+                yield a, b, messages
+
+    return open_pair
+
+
+def publish(cluster, count=300, size=1000):
+    for _ in range(count):
+        cluster.publish("t", bytes(size))
+
+
+def drop_confirmations(cluster):
+    cluster._driver.topics.hub.publisher.readers["b"].on_record = lambda *record: None
+
+
+@pytest.mark.parametrize("has_keys", [False, True])
+@pytest.mark.parametrize(("count", "size"), [(300, 1000), (1, 2**20)])
+async def test_a_flush_waits_on_a_thin_line(pair, has_keys, count, size):
+    keyring = Keyring([bytes(range(32))]) if has_keys else None
+    async with pair(mbit=0.2, keyring=keyring) as (a, b, _):
+        publish(a, count, size)
+        assert await a.flush_topics() == ()
+        assert counters(b)["topic_delivered"] == count
+
+
+@pytest.mark.parametrize("seed", range(4))
+async def test_a_flush_outlasts_lost_pings_and_brief_pauses(pair, gossip_network, seed):
+    rng = random.Random(seed)
+
+    async def pause(member):
+        await trio.sleep(rng.uniform(0, 3))
+        with gossip_network.pause(member):
+            await trio.sleep(rng.uniform(0, 1))
+
+    async with pair(latency=rng.uniform(0, 0.1)) as (a, b, _), trio.open_nursery() as nursery:
+        gossip_network.set_faults(loss=0.05)
+        nursery.start_soon(pause, b)
+        publish(a, rng.randrange(300, 600))
+        assert await a.flush_topics() == ()
+
+
+async def test_a_flush_follows_a_round_trip_that_grows(pair, gossip_network):
+    async def fill_buffer():
+        for latency in (0.4, 1.5):
+            gossip_network.set_faults(latency=latency)
+            await trio.sleep(2)
+
+    async with pair(config=Config.wan) as (a, _, _), trio.open_nursery() as nursery:
+        nursery.start_soon(fill_buffer)
+        publish(a, 600)
+        assert await a.flush_topics() == ()
+
+
+@pytest.mark.parametrize("method", ["flush_topics", "leave"])
+async def test_a_backlog_that_has_outlasted_the_log_is_waited_for(pair, method):
+    async with pair(mbit=0.1, buffer_bytes=2**15, drain_timeout=30) as (a, b, _):
+        publish(a, 1, 2**20)
+        await trio.sleep(LOG_SECONDS + 11)
+        assert not a._driver.topics.log_bytes
+        await getattr(a, method)()
+        assert counters(b)["topic_delivered"] == 1
+
+
+async def test_a_leave_delivers_all_messages(pair):
+    async with pair(latency=0.05) as (a, b, messages):
+        publish(a)
+        await a.leave()
+        assert counters(b)["topic_delivered"] == 300
+        assert await read(messages) == [bytes(1000)] * 300
+
+
+async def test_a_leave_ends_at_its_timeout_and_reports_the_rest(pair):
+    async with pair(drain_timeout=3) as (a, _, _):
+        publish(a)
+        with trio.move_on_after(3.1):  # the leave message has a timeout of its own
+            await a.leave()
+        assert counters(a)["drain_cut"] == 1
+
+
+@pytest.mark.parametrize("reads_for", [0, 3])
+async def test_a_near_subscriber_that_hangs_gets_no_more_time(pair, gossip_network, reads_for):
+    async def hang(member):
+        await trio.sleep(reads_for)
+        with gossip_network.pause(member):
+            await trio.sleep(3)
+
+    async with pair() as (a, b, _), trio.open_nursery() as nursery:
+        nursery.start_soon(hang, b)
+        publish(a, 600)
+        with trio.fail_after(reads_for + STALLED_SECONDS + RETRY_SECONDS):
+            assert await a.flush_topics() == ("b",)
+
+
+@pytest.mark.parametrize(("count", "transit"), [(1, 0.4), (600, TRANSIT_SECONDS_MAX)])
+async def test_acks_do_not_keep_a_flush_waiting_on_a_dead_connection(pair, count, transit):
+    async with pair() as (a, _, _):
+        drop_confirmations(a)
+        publish(a, count)
+        with trio.fail_after(transit + STALLED_SECONDS + RETRY_SECONDS):
+            assert await a.flush_topics() == ("b",)
+
+
+@pytest.mark.parametrize(("round_trip", "seconds"), [(0.5, 4), (3, 10)])
+async def test_a_distant_subscriber_gets_more_time_but_only_once(host, round_trip, seconds):
+    host.round_trip = lambda name: round_trip
+    host.hub.publisher.accept("a", 1)
+    host.hub.publish("t", b"1")
+    for expected in (seconds, RETRY_SECONDS):
+        began = trio.current_time()
+        assert await host.hub.confirm() == ("a",)
+        assert trio.current_time() - began == pytest.approx(expected)
+
+
+async def test_concurrent_flushes_share_their_pings(host):
+    pings = []
+    host.ping = None
+    host.start_command = lambda *command, on_success: pings.append(command)
+    host.hub.publisher.accept("a", 1)
+    publish(host.hub)
+    async with trio.open_nursery() as nursery:
+        for _ in range(10):
+            nursery.start_soon(host.hub.confirm)
+        await trio.sleep(2 * RETRY_SECONDS)
+        assert not pings
+    assert 0 < len(pings) <= PINGS_PER_STALL

@@ -1,0 +1,101 @@
+"""The rule for how long a flush waits for a subscriber that has not confirmed.
+
+On a slow line, the connection shows no progress for many seconds: buffers take the data at once,
+and the subscriber confirms only its end. But a member reads its connections for as long as it runs,
+however slow its subscriptions are. So an ack of a ping shows that it is reading, whatever its
+version, its encryption and the size of the messages.
+
+An ack does not show that the connection works. It therefore counts only while a very slow line
+could still be carrying the data.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Final
+
+import attrs
+
+PINGS_PER_STALL: Final = 8
+"""Maximum number of pings that a flush sends to a silent subscriber before it gives up. Each is
+allowed a round trip, so a distant subscriber gets more time, up to ``stream_timeout``.
+"""
+
+SLOWEST_RATE: Final = 4 * 1024
+"""Bytes per second of the slowest line for which a flush waits."""
+
+TRANSIT_SECONDS_MAX: Final = 60.0
+"""Maximum seconds that a flush allows for written data to reach a subscriber that acks pings. After
+that, the subscriber counts as stalled.
+"""
+
+
+@attrs.define
+class Pings:
+    """The latest pings to one subscriber. Concurrent flushes share them."""
+
+    sent_at: float = -math.inf
+    acked_at: float = -math.inf
+    round_trip: float = 0.0
+
+    def record_ack(self, sent_at: float, now: float) -> None:
+        """Note the ack of a ping, which need not be the latest."""
+        self.acked_at = now
+        self.round_trip = now - sent_at
+
+
+class Patience:
+    """The deadline of one flush for one subscriber.
+
+    Args:
+        seconds: The silence after which a near subscriber has stalled.
+        seconds_max: The limit up to which a long round trip raises that.
+        round_trip: The usual round trip to the subscriber.
+        backlog: The bytes that the subscriber may lack.
+        now: The current time.
+    """
+
+    def __init__(
+        self, seconds: float, seconds_max: float, *, round_trip: float, backlog: int, now: float
+    ) -> None:
+        self._seconds = seconds
+        self._seconds_max = seconds_max
+        self._round_trip = round_trip
+        self._transit_seconds = min(backlog / SLOWEST_RATE, TRANSIT_SECONDS_MAX)
+        self._written_at = now
+        self._active_at = now
+        """The time of the latest write or ack."""
+
+    @property
+    def stall_seconds(self) -> float:
+        """Return the silence after which the subscriber has stalled."""
+        for_distance = min(PINGS_PER_STALL * self._round_trip, self._seconds_max)
+        return max(self._seconds, for_distance)
+
+    @property
+    def deadline(self) -> float:
+        """Return the time at which the flush gives up."""
+        return min(self._active_at, self._due_at) + self.stall_seconds
+
+    @property
+    def _due_at(self) -> float:
+        """Return the time by which even the slowest line has carried the written data."""
+        return self._written_at + self._transit_seconds
+
+    def record_write(self, now: float) -> None:
+        """Note that the connection has taken a part of the backlog."""
+        self._written_at = now
+        self._active_at = now
+
+    def record_acks(self, pings: Pings) -> None:
+        """Note the latest ack, unless it is older than this flush or the latest write."""
+        if pings.acked_at > self._active_at:
+            self._active_at = pings.acked_at
+            # The round trip grows while the data fills a buffer. It drops when TCP pauses after a
+            # loss, but that pause lasts for some of the long round trips.
+            self._round_trip = max(self._round_trip, pings.round_trip)
+
+    def wants_ping(self, pings: Pings, now: float) -> bool:
+        """Return whether a ping is due. A flush that is confirmed promptly sends none."""
+        quiet_seconds = now - max(self._written_at, pings.sent_at)
+        return now < self._due_at and quiet_seconds >= self.stall_seconds / PINGS_PER_STALL
