@@ -169,6 +169,9 @@ class ScriptedHost:
         self.lookups += 1
         return self.table.get(name)
 
+    def round_trip(self, name):
+        return None
+
     def bump(self, counter, by=1):
         self.counters[counter] += by
 

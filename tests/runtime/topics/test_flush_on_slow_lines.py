@@ -11,7 +11,12 @@ from tests.slow_lines import slow_lines
 from trio_gossip import Config, Keyring
 from trio_gossip._runtime.topics.flush import RETRY_SECONDS, STALLED_SECONDS
 from trio_gossip.services._topics.log import LOG_SECONDS
-from trio_gossip.services._topics.patience import PINGS_PER_STALL, TRANSIT_SECONDS_MAX
+from trio_gossip.services._topics.patience import (
+    PINGS_PER_STALL,
+    TRANSIT_SECONDS_MAX,
+    Patience,
+    Pings,
+)
 
 pytestmark = pytest.mark.long
 
@@ -137,6 +142,12 @@ async def test_a_distant_subscriber_gets_more_time_but_only_once(host, round_tri
         began = trio.current_time()
         assert await host.hub.confirm() == ("a",)
         assert trio.current_time() - began == pytest.approx(expected)
+
+
+def test_the_acks_of_later_flushes_do_not_lift_the_limit():
+    patience = Patience(2, 10, round_trip=0, backlog=10**9, now=0)
+    patience.record_acks(Pings(acked_at=TRANSIT_SECONDS_MAX + 1))
+    assert patience.deadline == TRANSIT_SECONDS_MAX + 2
 
 
 async def test_concurrent_flushes_share_their_pings(host):

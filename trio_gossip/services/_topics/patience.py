@@ -52,7 +52,7 @@ class Patience:
         seconds_max: The limit up to which a long round trip raises that.
         round_trip: The usual round trip to the subscriber.
         backlog: The bytes that the subscriber may lack.
-        now: The current time.
+        now: The time at which the wait begins.
     """
 
     def __init__(
@@ -75,6 +75,7 @@ class Patience:
     @property
     def deadline(self) -> float:
         """Return the time at which the flush gives up."""
+        # Later flushes may keep pinging, and their acks must not prolong this one for ever.
         return min(self._active_at, self._due_at) + self.stall_seconds
 
     @property
