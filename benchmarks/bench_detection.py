@@ -126,12 +126,13 @@ from typing import Any
 
 import attrs
 from common import harness
+from common.namespaces import NoNamespacesError
 from detection import cuts, idle, kills, returns, starving, stops
 from detection.arena import Arena, Host, open_arenas
 from detection.compared import broadcasts, faults, start
 from detection.compared.plan import Plan
 from detection.compared.results import Results
-from detection.namespaces import Network, NoNamespacesError, check_namespaces
+from detection.namespaces import Network, check_namespaces
 from detection.plot import draw_file
 from detection.profiles import NoProfileError, split_profiles
 from detection.sides import GO, Side, memberlist, ours

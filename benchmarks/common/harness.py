@@ -123,12 +123,12 @@ def _row(measure: Measure) -> tuple[str, ...]:
             percentile(samples, 0.9),
             max(samples),
         )
-        numbers = tuple(_number(figure) for figure in figures)
+        numbers = tuple(format_number(figure) for figure in figures)
     else:
         numbers = ("-",) * 5
     aim = ""
     if measure.aim is not None:
-        aim = f"{'>=' if measure.at_least else '<='} {_number(measure.aim)}"
+        aim = f"{'>=' if measure.at_least else '<='} {format_number(measure.aim)}"
     count = str(len(samples))
     return (
         *(measure.what, measure.unit, *numbers, count),
@@ -136,7 +136,7 @@ def _row(measure: Measure) -> tuple[str, ...]:
     )
 
 
-def _number(value: float) -> str:
+def format_number(value: float) -> str:
     """Format a number with about three significant digits and no exponent."""
     if value == 0:
         return "0"

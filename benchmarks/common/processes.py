@@ -15,6 +15,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self, TypeAlias
@@ -63,8 +64,9 @@ class Child:
 
     def _read(self) -> None:
         assert self.process.stdout is not None
-        for line in self.process.stdout:
-            self._lines.put((self, json.loads(line)))
+        with self.process.stdout as output:
+            for line in output:
+                self._lines.put((self, json.loads(line)))
         self._lines.put((self, {ENDED: self.name}))
 
     def send_command(self, do: str, **values: object) -> None:
@@ -116,6 +118,9 @@ class Children:
             child.process.kill()
         for child in self._open:
             child.process.wait()
+            assert child.process.stdin is not None
+            with suppress(BrokenPipeError):  # a command to a dead child may still be buffered
+                child.process.stdin.close()
         self._open.clear()
 
     def worker(self, name: str, sealing: str = "plain") -> Child:

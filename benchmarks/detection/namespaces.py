@@ -8,13 +8,13 @@ sender gets no error.
 
 from __future__ import annotations
 
-import itertools
-import os
-import shutil
 import subprocess
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
+from contextlib import ExitStack
 from types import TracebackType
 from typing import Self
+
+from common.namespaces import checking_support, open_namespace, run
 
 from detection.arena import Host
 
@@ -22,12 +22,6 @@ NETWORK = "10.77.0"
 """Prefix of a /24 that exists only inside the namespaces."""
 
 HOSTS_MAX = 200
-
-_network_numbers = itertools.count()
-
-
-class NoNamespacesError(Exception):
-    """Network namespaces are unavailable. The message gives the reason in one line."""
 
 
 class Network:
@@ -39,20 +33,17 @@ class Network:
 
     def __init__(self, n: int) -> None:
         assert 0 < n <= HOSTS_MAX
-        prefix = f"gossip{os.getpid()}-{next(_network_numbers)}"
-        self._hub = f"{prefix}-hub"
-        self._spaces = [f"{prefix}-{number}" for number in range(n)]
-        self._made: list[str] = []
-        self.hosts = [
-            Host(f"{NETWORK}.{number + 1}", ("ip", "netns", "exec", space))
-            for number, space in enumerate(self._spaces)
-        ]
+        self._size = n
+        self._hub = ""
+        self._spaces: list[str] = []
+        self._made = ExitStack()
+        self.hosts: list[Host] = []
 
     def __enter__(self) -> Self:
         try:
             self._make()
         except BaseException:
-            self._remove()
+            self._made.close()
             raise
         return self
 
@@ -62,29 +53,26 @@ class Network:
         exc: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        self._remove()
+        self._made.close()
 
     def _make(self) -> None:
-        for space in (self._hub, *self._spaces):
-            _run("ip", "netns", "add", space)
-            self._made.append(space)
-        _run("ip", "-n", self._hub, "link", "add", "bridge", "type", "bridge")
-        _run("ip", "-n", self._hub, "link", "set", "bridge", "up")
+        self._hub = self._made.enter_context(open_namespace())
+        for number in range(self._size):
+            space = self._made.enter_context(open_namespace())
+            self._spaces.append(space)
+            self.hosts.append(Host(f"{NETWORK}.{number + 1}", ("ip", "netns", "exec", space)))
+        run("ip", "-n", self._hub, "link", "add", "bridge", "type", "bridge")
+        run("ip", "-n", self._hub, "link", "set", "bridge", "up")
         for number, space in enumerate(self._spaces):
             port = f"port{number}"
             pair = ("type", "veth", "peer", "name", "eth0", "netns", space)
-            _run("ip", "-n", self._hub, "link", "add", port, *pair)
-            _run("ip", "-n", self._hub, "link", "set", port, "master", "bridge", "up")
+            run("ip", "-n", self._hub, "link", "add", port, *pair)
+            run("ip", "-n", self._hub, "link", "set", port, "master", "bridge", "up")
             address = f"{self.hosts[number].address}/24"
-            _run("ip", "-n", space, "address", "add", address, "dev", "eth0")
+            run("ip", "-n", space, "address", "add", address, "dev", "eth0")
             for device in ("lo", "eth0"):
-                _run("ip", "-n", space, "link", "set", device, "up")
+                run("ip", "-n", space, "link", "set", device, "up")
         self.drop([])
-
-    def _remove(self) -> None:
-        while self._made:
-            # The name disappears immediately; the namespace lasts until its last process exits.
-            subprocess.run(["ip", "netns", "del", self._made.pop()], check=False)
 
     # -- faults -------------------------------------------------------------------------
 
@@ -95,7 +83,7 @@ class Network:
         # Use one transaction, so that the old rules apply until the new rules do.
         text = "table bridge faults {}\ndelete table bridge faults\n"
         text += f"table bridge faults {{\n{chain}}}\n"
-        _run("ip", "netns", "exec", self._hub, "nft", "-f", "-", text=text)
+        run("ip", "netns", "exec", self._hub, "nft", "-f", "-", text=text)
 
     def lose(self, share: float) -> None:
         """Drop the fraction ``share`` of all packets, in each direction."""
@@ -138,7 +126,7 @@ class Network:
     def plug(self, host: int, *, connected: bool) -> None:
         """Set a host's link up or down."""
         state = "up" if connected else "down"
-        _run("ip", "-n", self._hub, "link", "set", f"port{host}", state)
+        run("ip", "-n", self._hub, "link", "set", f"port{host}", state)
 
 
 def check_namespaces() -> None:
@@ -147,26 +135,5 @@ def check_namespaces() -> None:
     Raises:
         NoNamespacesError: Root, a tool or kernel support is missing.
     """
-    missing = [tool for tool in ("ip", "nft") if shutil.which(tool) is None]
-    if os.geteuid() != 0:
-        raise NoNamespacesError("it needs root")
-    if missing:
-        raise NoNamespacesError(f"please install {' and '.join(missing)}")
-    try:
-        with Network(2) as network:
-            network.lose(0.5)
-    except (OSError, subprocess.SubprocessError) as error:
-        message = getattr(error, "stderr", "") or str(error)
-        line = message.strip().splitlines()[0] if message.strip() else "no error message"
-        raise NoNamespacesError(f"the kernel refused: {line}") from error
-
-
-def _run(*command: str, text: str | None = None) -> None:
-    subprocess.run(
-        _checked(command), input=text, check=True, capture_output=True, text=True, timeout=30
-    )
-
-
-def _checked(command: Sequence[str]) -> list[str]:
-    assert all(command), command
-    return list(command)
+    with checking_support("ip", "nft"), Network(2) as network:
+        network.lose(0.5)

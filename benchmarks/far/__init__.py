@@ -1,0 +1,1 @@
+"""The link and the processes of ``bench_far.py``."""

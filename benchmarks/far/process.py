@@ -1,0 +1,313 @@
+"""One asyncio process of a contender, which executes the commands on its standard input.
+
+A command names a method of the contender. The response has the method's result and its duration.
+Points in time are from the monotonic clock, which all processes share.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import json
+import os
+import struct
+import sys
+import time
+from contextlib import AsyncExitStack, suppress
+
+import trio_gossip
+from far.link import CLIENT, SERVER
+from trio_gossip_transports import Keyring
+
+OURS = "trio-gossip"
+TCP = "Plain TCP"
+GRPC = "grpc.aio"
+
+REQUEST = struct.Struct("!I")
+"""Every request is the number of bytes that the client wants."""
+
+SMALL_BYTES = 100
+VALUE_BYTES = 1000
+ITEM_BYTES = 10_000
+
+TRANSFER_SECONDS = 240
+"""Timeout that only catches hangs."""
+
+ATTEMPT_INTERVAL = 0.25
+ATTEMPT_SECONDS = 2
+"""Timeout of each attempt during an outage."""
+
+
+async def respond(request):
+    (size,) = REQUEST.unpack(request)
+    return bytes(size)
+
+
+async def produce(request):
+    (size,) = REQUEST.unpack(request)
+    for _ in range(size // ITEM_BYTES):
+        yield bytes(ITEM_BYTES)
+
+
+async def first_success(operation):
+    """Start ``operation`` regularly, and return the time at which one first returns true."""
+    succeeded_at = asyncio.get_running_loop().create_future()
+
+    async def attempt():
+        has_worked = await operation()
+        if has_worked and not succeeded_at.done():
+            succeeded_at.set_result(time.monotonic())
+
+    async with asyncio.TaskGroup() as tasks:
+        while not succeeded_at.done():
+            tasks.create_task(attempt())
+            await asyncio.sleep(ATTEMPT_INTERVAL)
+    return succeeded_at.result()
+
+
+class Contender:
+    """The commands that contenders share. Each transfer returns the payload bytes that arrived."""
+
+    def __init__(self, held):
+        self.held = held
+
+    async def prepare(self):
+        """Load the client's code, so that no measurement includes imports."""
+
+    async def fill(self, size):
+        """Give the server the state that a newcomer fetches."""
+
+    async def join(self, size):
+        """Connect, and fetch the state."""
+        await self.connect()
+        return await self.call(size)
+
+    async def recover(self):
+        """Keep trying during an outage, and return the time at which each service worked."""
+        return {"call": await first_success(self.try_call)}
+
+
+class PlainTcp(Contender):
+    PORT = 9000
+
+    def __init__(self, held):
+        super().__init__(held)
+        self._reader = None
+        self._writer = None
+        self._reading = asyncio.Lock()
+
+    async def serve(self):
+        async def handle(reader, writer):
+            with suppress(asyncio.IncompleteReadError, ConnectionError):
+                while True:
+                    writer.write(await respond(await reader.readexactly(REQUEST.size)))
+                    await writer.drain()
+
+        await self.held.enter_async_context(await asyncio.start_server(handle, SERVER, self.PORT))
+
+    async def connect(self):
+        self._reader, self._writer = await asyncio.open_connection(SERVER, self.PORT)
+        self.held.callback(self._writer.close)
+
+    async def call(self, size):
+        self._writer.write(REQUEST.pack(size))
+        async with self._reading:
+            return len(await self._reader.readexactly(size))
+
+    async def stream(self, size):
+        return await self.call(size)
+
+    async def try_call(self):
+        await self.call(SMALL_BYTES)
+        return True
+
+
+class Grpc(Contender):
+    ADDRESS = f"{SERVER}:9001"
+    OPTIONS = (
+        ("grpc.max_receive_message_length", -1),
+        ("grpc.enable_http_proxy", 0),
+        ("grpc.use_local_subchannel_pool", 1),  # a new channel gets a new connection
+    )
+
+    def __init__(self, held):
+        import grpc
+
+        super().__init__(held)
+        self._grpc = grpc
+        self._channel = None
+
+    async def serve(self):
+        async def call(request, _):
+            return await respond(request)
+
+        async def stream(request, _):
+            async for item in produce(request):
+                yield item
+
+        grpc = self._grpc
+        methods = {
+            "call": grpc.unary_unary_rpc_method_handler(call),
+            "stream": grpc.unary_stream_rpc_method_handler(stream),
+        }
+        server = grpc.aio.server(handlers=[grpc.method_handlers_generic_handler("far", methods)])
+        server.add_insecure_port(self.ADDRESS)
+        await server.start()
+        self.held.push_async_callback(server.stop, None)
+
+    async def connect(self):
+        channel = self._grpc.aio.insecure_channel(self.ADDRESS, self.OPTIONS)
+        self._channel = await self.held.enter_async_context(channel)
+
+    async def call(self, size, seconds=TRANSFER_SECONDS):
+        method = self._channel.unary_unary("/far/call")
+        return len(await method(REQUEST.pack(size), timeout=seconds))
+
+    async def stream(self, size):
+        items = self._channel.unary_stream("/far/stream")(REQUEST.pack(size))
+        return sum([len(item) async for item in items])
+
+    async def try_call(self):
+        try:
+            await self.call(SMALL_BYTES, ATTEMPT_SECONDS)
+        except self._grpc.RpcError:
+            return False
+        return True
+
+
+class Ours(Contender):
+    def __init__(self, held, **settings):
+        super().__init__(held)
+        self._settings = {"profile": "wan", "keyring": Keyring([bytes(range(32))]), **settings}
+        self._cluster = None
+        self._logins = None
+        self._messages = None
+        self._events = None
+
+    async def _open(self, name, host, seeds):
+        member = trio_gossip.open_member(name, f"{host}:7946", join=seeds, **self._settings)
+        self._cluster = await self.held.enter_async_context(member)
+        self._logins = self._cluster.expiring("logins", ttl=3600)
+
+    async def prepare(self):
+        async with trio_gossip.open_member(
+            "trial", "127.0.0.1:0", leave_linger=0, **self._settings
+        ):
+            pass
+
+    async def serve(self):
+        await self._open("server", SERVER, [])
+
+        @self._cluster.answers("call")
+        async def call(question):
+            return await respond(question.payload)
+
+        @self._cluster.answers("stream")
+        async def stream(question):
+            async for item in produce(question.payload):
+                yield item
+
+        @self._cluster.answers("publish")
+        async def publish(question):
+            async for item in produce(question.payload):
+                self._cluster.publish("news", item)
+            return b""
+
+    async def fill(self, size):
+        for number in range(size // VALUE_BYTES):
+            self._cluster.shared.set(f"key{number}", os.urandom(VALUE_BYTES))
+            await asyncio.sleep(0)
+
+    async def join(self, size):
+        await self._open("client", CLIENT, [f"{SERVER}:7946"])
+        await self._cluster.wait_member("server")
+        await self._cluster.wait_ready()
+        return len(self._cluster.shared.items()) * VALUE_BYTES
+
+    async def connect(self):
+        """Open the connections of calls, the topic and expiring keys."""
+        self._messages = self.held.enter_context(self._cluster.subscribe("news"))
+        await self.topic(ITEM_BYTES)
+        await first_success(self.try_flush)
+
+    async def call(self, size, seconds=TRANSFER_SECONDS):
+        return len(await self._cluster.ask("server", "call", REQUEST.pack(size), timeout=seconds))
+
+    async def stream(self, size):
+        async with self._cluster.stream("server", "stream", REQUEST.pack(size)) as items:
+            return sum([len(item) async for item in items])
+
+    async def topic(self, size):
+        await self._cluster.ask("server", "publish", REQUEST.pack(size), timeout=TRANSFER_SECONDS)
+        received = 0
+        while received < size:
+            message = await anext(self._messages)
+            received += len(message.payload)
+        return received
+
+    async def start_publishing(self):
+        """Publish the numbers from 0 at regular intervals, in the background."""
+
+        async def publish():
+            for number in itertools.count():
+                self._cluster.publish("news", b"%d" % number)
+                await asyncio.sleep(ATTEMPT_INTERVAL)
+
+        self.held.callback(asyncio.create_task(publish()).cancel)
+
+    async def read_numbers(self, count):
+        """Return the next ``count`` numbers of the topic."""
+        messages = [await anext(self._messages) for _ in range(count)]
+        return [int(message.payload) for message in messages]
+
+    async def record_events(self):
+        """Start keeping the events for :meth:`wait_for_silence`."""
+        self._events = self.held.enter_context(self._cluster.events())
+
+    async def wait_for_silence(self):
+        """Wait until this member has noticed an outage."""
+        async for event in self._events:
+            if isinstance(event, trio_gossip.MemberSuspected | trio_gossip.ContactLost):
+                return
+
+    async def recover(self):
+        call, flush, topic = await asyncio.gather(
+            first_success(self.try_call), first_success(self.try_flush), self._next_arrival()
+        )
+        return {"call": call, "flush": flush, "topic": topic}
+
+    async def try_call(self):
+        try:
+            await self.call(SMALL_BYTES, ATTEMPT_SECONDS)
+        except (trio_gossip.GossipError, TimeoutError):
+            return False
+        return True
+
+    async def try_flush(self):
+        self._logins.set("login", bytes(SMALL_BYTES))
+        late_members = await self._logins.flush(timeout=ATTEMPT_SECONDS)
+        return not late_members
+
+    async def _next_arrival(self):
+        await anext(self._messages)
+        return time.monotonic()
+
+
+CONTENDERS = {OURS: Ours, TCP: PlainTcp, GRPC: Grpc}
+
+
+async def main(kind, settings):
+    async with AsyncExitStack() as held:
+        contender = CONTENDERS[kind](held, **json.loads(settings))
+        while line := await asyncio.to_thread(sys.stdin.readline):
+            arguments = json.loads(line)
+            command = arguments.pop("do")
+            began = time.monotonic()
+            async with asyncio.timeout(TRANSFER_SECONDS):
+                result = await getattr(contender, command)(**arguments)
+            seconds = time.monotonic() - began
+            print(json.dumps({"done": command, "result": result, "seconds": seconds}), flush=True)
+
+
+if __name__ == "__main__":
+    asyncio.run(main(*sys.argv[1:]))
