@@ -14,6 +14,7 @@ encrypt. Each round has a new link and new processes, and contenders take turns.
   Outage:   The link drops everything, for all contenders at once. Each starts
             an operation four times a second. The time runs from the link's
             return until one succeeds. Plain TCP keeps its connection.
+            floor_silent is 20 s, so that no member is declared failed.
 
 Install grpc.aio with "pip install --group bench".
 """
@@ -34,6 +35,9 @@ from far.process import GRPC, OURS, SMALL_BYTES, TCP, TRANSFER_SECONDS
 QUICK = {"rounds": 1, "round_trip": 0.02, "megabytes": 1, "state": 1, "outage": 0.5}
 SMALL_CALLS = 3
 
+SETTINGS = {OURS: {"floor_silent": 20}}
+"""The members must outlast the outage, because a flush does not wait for a failed peer."""
+
 
 class Round:
     """One round on a link, which appends its figures to ``samples[row][kind]``."""
@@ -41,7 +45,7 @@ class Round:
     def __init__(self, link, kinds, samples):
         self._link = link
         self._children = link.children
-        self._pairs = {kind: link.start(kind) for kind in kinds}
+        self._pairs = {kind: link.start(kind, **SETTINGS.get(kind, {})) for kind in kinds}
         self._samples = samples
 
     def measure_newcomer(self, megabytes):
@@ -85,6 +89,8 @@ class Round:
         )
         for client, line in responses:
             for service, worked_at in line["result"].items():
+                if worked_at < restored_at:
+                    raise RuntimeError("a member was declared failed: choose a shorter --outage")
                 row = f"After an outage of {seconds:g} s, until a {service} works (s)"
                 self._samples[row][kinds[client]].append(worked_at - restored_at)
 
