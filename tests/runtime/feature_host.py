@@ -7,6 +7,7 @@ import trio
 
 from trio_gossip import Address, Config, Member, MemberState
 from trio_gossip._runtime.readiness import Readiness
+from trio_gossip._runtime.renewal import Silences
 
 LIFE = 100
 """The life of the local member. A peer with a lower one is older."""
@@ -68,6 +69,7 @@ class FeatureHost:
         self.engine = ScriptedEngine(address)
         self.transport = SilentTransport()
         self.nursery = nursery
+        self.silences = Silences()
         self.observer = None
         self.stopped = False
         self.readiness = Readiness(self)

@@ -128,6 +128,7 @@ class Pump:
         service: int,
         on_end: Callable[[str], None],
         *,
+        renew: Callable[[], object],
         mark: bytes = b"",
         seconds: float = math.inf,
     ) -> None:
@@ -139,6 +140,7 @@ class Pump:
             service: The service's code.
             on_end: Called with the reason, unless cancelled. That happens before the stream is
                 closed, so that no other task can pick the connection in between.
+            renew: Called if the open connection has read nothing during an outage that has ended.
             mark: Bytes to append to this member's life in the opening frame.
             seconds: The time limit for opening the stream.
         """
@@ -146,10 +148,10 @@ class Pump:
         request = ServiceRequest(host.config.name, member.name, service, payload)
         opening = NativeCodec().encode_frame(request)
         try:
-            with trio.fail_after(seconds):
-                stream = await host.transport.open_stream(member.address, member.name)
+            stream = await _open_stream(host, member, seconds)
             async with stream:
-                on_end(await self.run(stream, opening, host.config.floor_stalled))
+                with host.silences.watch(member, renew, lambda: self.reads):
+                    on_end(await self.run(stream, opening, host.config.floor_stalled))
         except STREAM_ERRORS as error:
             on_end(describe_error(error))
 
@@ -312,6 +314,18 @@ class Pump:
             self._reading.cancel()
             return False
         return True
+
+
+async def _open_stream(host: Host, member: Member, seconds: float) -> trio.abc.Stream:
+    """Open a stream, and start afresh if an outage ends meanwhile, because a dial backs off too.
+
+    That happens only once, or a peer that is suspected again and again could prolong it for ever.
+    """
+    first_dial = trio.CancelScope()
+    with first_dial, host.silences.watch(member, first_dial.cancel), trio.fail_after(seconds):
+        return await host.transport.open_stream(member.address, member.name)
+    with trio.fail_after(seconds):
+        return await host.transport.open_stream(member.address, member.name)
 
 
 class OpeningKey:

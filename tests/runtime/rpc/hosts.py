@@ -9,6 +9,7 @@ from trio.testing import memory_stream_pair, wait_all_tasks_blocked
 from tests.runtime.raw_streams import CODEC, FAR, encoded
 from trio_gossip import Config, GossipError, Member, MemberState
 from trio_gossip._runtime.drain import Draining
+from trio_gossip._runtime.renewal import Silences
 from trio_gossip._runtime.rpc.client import RpcClient
 from trio_gossip.services._rpc.responder import Slots
 
@@ -65,6 +66,7 @@ class LoneHost:
 
     def __init__(self, nursery):
         self.nursery = nursery
+        self.silences = Silences()
         self.table = {name: member(name) for name in "abc"}
         self.counters = Counter()
         self.commands = []

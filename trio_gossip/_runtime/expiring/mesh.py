@@ -452,7 +452,10 @@ class Mesh(Feature):
                 seconds = host.config.stream_timeout
                 sender.on_close = pump.scope.cancel  # the pump is made from the sender
                 with pump.scope:
-                    await pump.dial(host, member, EXPIRING_SERVICE, ignore, seconds=seconds)
+                    # Closing loses no write, because the next connection starts with a comparison.
+                    await pump.dial(
+                        host, member, EXPIRING_SERVICE, ignore, renew=sender.close, seconds=seconds
+                    )
                 if scope.cancel_called:  # the name may belong to a new process by now
                     return
                 pause = first_pause if sender.is_accepted else min(2 * pause, longest_pause)
