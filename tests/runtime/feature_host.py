@@ -7,7 +7,7 @@ import trio
 
 from trio_gossip import Address, Config, Member, MemberState
 from trio_gossip._runtime.readiness import Readiness
-from trio_gossip._runtime.renewal import Silences
+from trio_gossip._runtime.silences import Silences
 
 LIFE = 100
 """The life of the local member. A peer with a lower one is older."""

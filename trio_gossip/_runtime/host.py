@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from trio_gossip._model.events import MemberEvent
     from trio_gossip._runtime.callbacks import ThreadGuard
     from trio_gossip._runtime.observer import Observer
-    from trio_gossip._runtime.renewal import Silences
+    from trio_gossip._runtime.silences import Silences
     from trio_gossip._runtime.wildcards import WildcardWarnings
     from trio_gossip._util.nursery import ProtectedNursery
     from trio_gossip.engine import Engine

@@ -129,6 +129,7 @@ class Pump:
         on_end: Callable[[str], None],
         *,
         renew: Callable[[], object],
+        reads: Callable[[], int] | None = None,
         mark: bytes = b"",
         seconds: float = math.inf,
     ) -> None:
@@ -141,6 +142,7 @@ class Pump:
             on_end: Called with the reason, unless cancelled. That happens before the stream is
                 closed, so that no other task can pick the connection in between.
             renew: Called if the open connection has read nothing during an outage that has ended.
+            reads: Counts the reads that show that the connection works. By default, all do.
             mark: Bytes to append to this member's life in the opening frame.
             seconds: The time limit for opening the stream.
         """
@@ -150,7 +152,7 @@ class Pump:
         try:
             stream = await _open_stream(host, member, seconds)
             async with stream:
-                with host.silences.watch(member, renew, lambda: self.reads):
+                with host.silences.watch(member, renew, reads or (lambda: self.reads)):
                     on_end(await self.run(stream, opening, host.config.floor_stalled))
         except STREAM_ERRORS as error:
             on_end(describe_error(error))

@@ -9,8 +9,8 @@ from trio.testing import memory_stream_pair, wait_all_tasks_blocked
 from tests.runtime.raw_streams import CODEC, FAR, encoded
 from trio_gossip import Config, GossipError, Member, MemberState
 from trio_gossip._runtime.drain import Draining
-from trio_gossip._runtime.renewal import Silences
 from trio_gossip._runtime.rpc.client import RpcClient
+from trio_gossip._runtime.silences import Silences
 from trio_gossip.services._rpc.responder import Slots
 
 CONFIG = Config(name="a", message_bytes_max=50_000)

@@ -13,7 +13,7 @@ from trio_gossip._model.addresses import Address
 from trio_gossip._model.events import MemberFailed, MemberLeft, MemberReaped
 from trio_gossip._model.members import Member, MemberState
 from trio_gossip._runtime.drain import Draining
-from trio_gossip._runtime.renewal import Silences
+from trio_gossip._runtime.silences import Silences
 from trio_gossip._runtime.topics.hub import Hub
 from trio_gossip.codec import NativeCodec
 from trio_gossip.codec._services import FEATURES_SHIFT, HINTS_CAPABILITY, TOPICS_CAPABILITY

@@ -443,19 +443,11 @@ class Mesh(Feature):
 
     async def _dial(self, member: Member, sender: Sender, scope: trio.CancelScope) -> None:
         """Run the connection to a peer, and open it again whenever it ends, until cancelled."""
-        host = self._host
         first_pause, longest_pause = REDIAL_SECONDS
         pause = first_pause
         with scope:
             while True:
-                pump = Pump(sender)
-                seconds = host.config.stream_timeout
-                sender.on_close = pump.scope.cancel  # the pump is made from the sender
-                with pump.scope:
-                    # Closing loses no write, because the next connection starts with a comparison.
-                    await pump.dial(
-                        host, member, EXPIRING_SERVICE, ignore, renew=sender.close, seconds=seconds
-                    )
+                await self._run_connection(member, sender)
                 if scope.cancel_called:  # the name may belong to a new process by now
                     return
                 pause = first_pause if sender.is_accepted else min(2 * pause, longest_pause)
@@ -465,6 +457,20 @@ class Mesh(Feature):
                 if was_settled:
                     self._sleep.cancel()
                 await trio.sleep(pause)
+
+    async def _run_connection(self, member: Member, sender: Sender) -> None:
+        pump = Pump(sender)
+        sender.on_close = pump.scope.cancel  # the pump is made from the sender
+        with pump.scope:
+            await pump.dial(
+                self._host,
+                member,
+                EXPIRING_SERVICE,
+                ignore,
+                renew=sender.close,  # no write is lost: each connection starts with a comparison
+                reads=lambda: sender.responses,
+                seconds=self._host.config.stream_timeout,
+            )
 
     async def serve(self, source: str, stream: trio.abc.Stream) -> None:
         """Receive a peer's keys on a stream that it has opened."""

@@ -229,12 +229,14 @@ class Sender(_End):
             accepts the connection, which it does by acknowledging 0.
         confirmed: The highest mark for which a flush need not wait. Early marks count too.
         patience: Whether and since when the peer is awaited.
+        responses: The number of messages with which the peer has responded to this end.
     """
 
     def __init__(self, local: Local, peer: str, previous: Sender | None = None) -> None:
         super().__init__(local, peer)
         self.acked = -1
         self.confirmed = -1
+        self.responses = 0
         self._latest_mark = 0
         self._cleared_mark = 0
         """The highest mark that :meth:`_queue_mark` has seen with all its writes queued."""
@@ -367,6 +369,9 @@ class Sender(_End):
 
     def on_record(self, kind: int, number: int, stamp: int, body: bytes) -> None:
         """Handle a message of the receiver."""
+        # The peer starts a comparison by its own timer, even while nothing from here reaches it.
+        if kind != COMPARE:
+            self.responses += 1
         if kind == ACK:
             self._read_report(stamp, body)
             if self.is_accepted:

@@ -1,0 +1,252 @@
+"""Which events renew a connection, and how soon members work again after an outage."""
+
+import random
+
+import attrs
+import pytest
+import trio
+from trio.testing import wait_all_tasks_blocked
+
+from tests.runtime.feature_host import FeatureHost
+from tests.runtime.outages import Traffic, end_a_silence, outage
+from tests.runtime.rpc.hosts import LoneHost, client_of
+from tests.runtime.world import seed_of
+from tests.services.expiring.peers import Peer
+from tests.slow_lines import slow_lines
+from trio_gossip import (
+    Address,
+    Config,
+    Member,
+    MemberFailed,
+    MemberJoined,
+    MemberLeft,
+    MemberRecovered,
+    MemberState,
+    MemberSuspected,
+    MessageReceived,
+    Reason,
+)
+from trio_gossip._model.failures import Evidence
+from trio_gossip._runtime.renewal import Renewal
+from trio_gossip.services._expiring.channels import Receiver, Sender
+
+PEER = Member("b", Address("b", 1), MemberState.ALIVE, 1, life=1)
+SILENT = MemberSuspected(PEER, evidence=Evidence.SILENT)
+RECOVERED = MemberRecovered(PEER, reason=Reason.ANSWERED)
+UNCONFIRMED = MemberRecovered(PEER, reason=Reason.UNCONFIRMED)
+
+
+class Connected(FeatureHost):
+    """A member with one connection to ``PEER``. ``pings`` has the callback of each ping's ack."""
+
+    def __init__(self, nursery):
+        super().__init__(nursery)
+        self.engine.peers["b"] = PEER
+        self.engine.ping = None
+        self.renewal = Renewal(self)
+        self.reads = 0
+        self.renewals = 0
+        self.pings = []
+
+    def renew(self):
+        self.renewals += 1
+
+    def start_command(self, call, name, on_success):
+        self.pings.append(on_success)
+
+    def report(self, *events):
+        for event in events:
+            self.renewal.member_changed(event)
+
+
+@pytest.fixture
+async def host(nursery):
+    host = Connected(nursery)
+    with host.silences.watch(PEER, host.renew, lambda: host.reads):
+        yield host
+
+
+@pytest.mark.parametrize(
+    ("events", "renewals"),
+    [
+        ([SILENT], 0),
+        ([SILENT, RECOVERED], 1),
+        ([MemberSuspected(PEER), RECOVERED], 1),
+        ([MemberSuspected(PEER, evidence=Evidence.STALLED), RECOVERED], 0),
+        ([SILENT, RECOVERED, MemberSuspected(PEER, evidence=Evidence.STALLED), RECOVERED], 1),
+        ([MemberFailed(PEER), MemberJoined(PEER)], 1),
+        ([MemberFailed(PEER), MemberJoined(attrs.evolve(PEER, life=2))], 0),
+        ([SILENT, MemberFailed(PEER, reason=Reason.RESTARTED), MemberJoined(PEER)], 0),
+        ([SILENT, MemberLeft(PEER), MemberJoined(PEER)], 0),
+    ],
+)
+async def test_only_the_response_of_a_silent_process_renews(host, events, renewals):
+    host.report(*events)
+    assert host.renewals == renewals
+
+
+async def test_a_connection_that_has_read_or_opened_during_the_silence_is_kept(host):
+    host.report(SILENT)
+    host.reads += 1
+    with host.silences.watch(PEER, host.renew, lambda: 0):
+        host.report(RECOVERED)
+    assert host.renewals == 0
+
+
+async def test_a_member_that_has_left_keeps_its_connections(host):
+    host.engine.is_leaving = True
+    host.report(SILENT, RECOVERED)
+    assert host.renewals == 0
+
+
+@pytest.mark.parametrize(("state", "renewals"), [(MemberState.ALIVE, 1), (MemberState.SUSPECT, 0)])
+async def test_regained_contact_renews_the_connections_to_all_but_suspects(host, state, renewals):
+    host.engine.peers["b"] = attrs.evolve(PEER, state=state)
+    for is_isolated in (True, False):
+        host.engine.is_isolated = is_isolated
+        host.renewal.contact_changed()
+    assert host.renewals == renewals
+
+
+async def test_an_unconfirmed_suspect_is_pinged_until_it_responds(host):
+    host.report(SILENT, UNCONFIRMED, SILENT, UNCONFIRMED)
+    await trio.sleep(1.2)
+    assert host.renewals == 0
+    host.pings[-1]()
+    await trio.sleep(5)
+    assert (host.renewals, len(host.pings)) == (1, 3)
+
+
+async def test_the_pings_end_without_a_response(host):
+    host.report(SILENT, UNCONFIRMED)
+    await trio.sleep(host.config.floor_stalled + 1)
+    host.pings.clear()
+    await trio.sleep(5)
+    assert not host.pings
+
+
+async def test_a_hanging_dial_starts_afresh_once_and_then_times_out(nursery):
+    host = LoneHost(nursery)
+    dials = []
+    results = []
+
+    async def hang(address, name):
+        dials.append(name)
+        await trio.sleep_forever()
+
+    host.transport.open_stream = hang
+    client_of(host).start_call(host.table["b"], "echo", b"", results.append)
+    for _ in range(3):
+        await wait_all_tasks_blocked()
+        end_a_silence(host, host.table["b"])
+    await trio.sleep(host.config.stream_timeout + 1)
+    assert len(dials) == 2
+    assert not results[0].may_have_begun
+
+
+@pytest.fixture
+def far_cluster(world, monkeypatch):
+    slow_lines(monkeypatch, backs_off=True)
+    world.network.set_faults(latency=0.075)
+
+    async def start(names):
+        clusters = [
+            await world.start(name, config=Config.wan(name=name, seed=ord(name), incarnation=1000))
+            for name in names
+        ]
+        for cluster in clusters[1:]:
+            await cluster.join([seed_of("a")])
+        await world.wait_agreed(clusters)
+        await trio.sleep(10)  # a cluster that has just formed is slow to suspect
+        return clusters
+
+    return start
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("here", "there", "seconds"), [("a", "b", 6.5), ("ab", "cd", 14), ("a", "bcde", 6.5)]
+)
+async def test_all_work_resumes_soon(world, nursery, far_cluster, here, there, seconds):
+    clusters = await far_cluster(here + there)
+    traffic = Traffic(nursery, clusters[0], clusters[-1])
+    await trio.sleep(5)
+    back_at = await outage(world, here, there, seconds)
+    await trio.sleep(4)
+    assert max(traffic.delays_after(back_at).values()) < 4
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(3))
+async def test_a_flapping_link_loses_and_repeats_no_message(world, nursery, far_cluster, seed):
+    rng = random.Random(seed)
+    a, b = await far_cluster("ab")
+    traffic = Traffic(nursery, a, b)
+    await trio.sleep(2)
+    for _ in range(4):
+        await outage(world, "a", "b", rng.uniform(3, 7))
+        await trio.sleep(rng.uniform(0.8, 2))
+    await trio.sleep(20)
+    assert traffic.succeeded["topics"][-1] > trio.current_time() - 1
+    assert traffic.received == [b"%d" % number for number in range(len(traffic.received))]
+
+
+@pytest.mark.long
+async def test_a_call_in_flight_stays_on_its_connection_and_runs_once(world, far_cluster):
+    a, b = await far_cluster("ab")
+    served = []
+
+    @b.answers("note")
+    async def note(question):
+        served.append(question.payload)
+        return b""
+
+    async def call(delay, payload):
+        await trio.sleep(delay)
+        await a.ask("b", "note", payload, timeout=30)
+
+    await call(0, b"before")
+    async with trio.open_nursery() as calls:
+        calls.start_soon(call, 0.1, b"during")
+        await outage(world, "a", "b", 7)
+        await call(2, b"after")
+    assert served == [b"before", b"after", b"during"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("patience", [1, 60], ids=["cancelled", "awaited"])
+async def test_no_reliable_message_overtakes_another(world, nursery, far_cluster, patience):
+    a, b = await far_cluster("ab")
+    received = world.listen([b], MessageReceived)
+
+    async def send_during_outage():
+        await trio.sleep(0.1)
+        with trio.move_on_after(patience):
+            await a.send_reliable("b", b"2")
+
+    await a.send_reliable("b", b"1")
+    nursery.start_soon(send_during_outage)
+    await outage(world, "a", "b", 7)
+    await trio.sleep(2)
+    await a.send_reliable("b", b"3")
+    assert [message.payload for message in received] == [b"1", b"2", b"3"]
+
+
+@pytest.mark.long
+async def test_a_message_connection_with_nothing_in_flight_is_renewed(world, far_cluster):
+    a, _ = await far_cluster("ab")
+    await a.send_reliable("b", b"1")
+    await outage(world, "a", "b", 7)
+    await trio.sleep(2)
+    assert a._driver.sender.open == 0
+    with trio.fail_after(2):
+        await a.send_reliable("b", b"2")
+
+
+def test_a_comparison_that_the_peer_starts_is_no_response():
+    sender = Sender(Peer("a"), "b")
+    receiver = Receiver(Peer("b"), "a")
+    receiver.acknowledge()
+    receiver.compare()
+    sender.receive_data(receiver.data_to_send())
+    assert sender.responses == 1
