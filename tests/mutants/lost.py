@@ -23,7 +23,7 @@ def hung_exchange_never_times_out(patch):
             self._context.timers.cancel((kind, exchange.id))
 
     patch.wrap(Streams, "_register", register)
-    patch.returns(Streams, "_progress")
+    patch.returns(Streams, "note_progress")
 
 
 @mutant(

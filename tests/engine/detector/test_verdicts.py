@@ -226,7 +226,7 @@ def test_one_stream_at_a_time_is_tried():
     bench.wait(0.6)
     exchange = stream_connects(bench, "x")
     bench.engine._components.streams.find(exchange).patience = 100.0
-    bench.engine._components.streams._progress(bench.engine._components.streams.find(exchange))
+    bench.engine._components.streams.note_progress(bench.engine._components.streams.find(exchange))
     bench.wait(2.0)
     assert len(streams_to(bench, "x")) == 1
 
