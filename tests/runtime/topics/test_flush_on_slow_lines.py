@@ -133,6 +133,34 @@ async def test_acks_do_not_keep_a_flush_waiting_on_a_dead_connection(pair, count
             assert await a.flush_topics() == ("b",)
 
 
+async def test_other_topics_and_confirmed_messages_earn_no_time(pair):
+    async with pair() as (a, _, _):
+        publish(a)
+        assert await a.flush_topics() == ()
+        drop_confirmations(a)
+        a.publish("other", bytes(2**20))
+        publish(a, 1, 10)
+        with trio.fail_after(STALLED_SECONDS + RETRY_SECONDS):
+            assert await a.flush_topics() == ("b",)
+
+
+async def test_a_confirmation_leaves_later_messages_their_time(pair):
+    async with pair() as (a, _, _), trio.open_nursery() as nursery:
+        publish(a, 30)
+        nursery.start_soon(a.flush_topics)
+        await trio.sleep(RETRY_SECONDS)
+        publish(a)
+        assert await a.flush_topics() == ()
+
+
+async def test_a_flush_waits_for_the_replay_of_a_new_topic(pair):
+    async with pair(latency=0.1) as (a, b, _):
+        with b.subscribe("new"):
+            a.publish("new", bytes(300_000))
+            assert await a.flush_topics() == ()
+            assert counters(b)["topic_delivered"] == 1
+
+
 @pytest.mark.parametrize(("round_trip", "seconds"), [(0.5, 4), (3, 10)])
 async def test_a_distant_subscriber_gets_more_time_but_only_once(host, round_trip, seconds):
     host.round_trip = lambda name: round_trip

@@ -51,7 +51,7 @@ class Patience:
         seconds: The silence after which a near subscriber has stalled.
         seconds_max: The limit up to which a long round trip raises that.
         round_trip: The usual round trip to the subscriber.
-        backlog: The bytes that the subscriber may lack.
+        backlog: The most bytes that the subscriber may lack.
         now: The time at which the wait begins.
     """
 
@@ -61,7 +61,8 @@ class Patience:
         self._seconds = seconds
         self._seconds_max = seconds_max
         self._round_trip = round_trip
-        self._transit_seconds = min(backlog / SLOWEST_RATE, TRANSIT_SECONDS_MAX)
+        self._backlog_max = backlog
+        self._backlog = backlog
         self._written_at = now
         self._active_at = now
         """The time of the latest write or ack."""
@@ -75,13 +76,16 @@ class Patience:
     @property
     def deadline(self) -> float:
         """Return the time at which the flush gives up."""
-        # Later flushes may keep pinging, and their acks must not prolong this one for ever.
-        return min(self._active_at, self._due_at) + self.stall_seconds
+        # Acks must not prolong the wait for ever, because the connection may be dead.
+        return min(self._active_at, self._due_at(self._backlog)) + self.stall_seconds
 
-    @property
-    def _due_at(self) -> float:
-        """Return the time by which even the slowest line has carried the written data."""
-        return self._written_at + self._transit_seconds
+    def _due_at(self, size: int) -> float:
+        """Return the time by which even the slowest line has carried ``size`` written bytes."""
+        return self._written_at + min(size / SLOWEST_RATE, TRANSIT_SECONDS_MAX)
+
+    def record_unconfirmed(self, size: int) -> None:
+        """Note the bytes that the subscriber has yet to confirm. A replay can add to them."""
+        self._backlog = min(size, self._backlog_max)
 
     def record_write(self, now: float) -> None:
         """Note that the connection has taken a part of the backlog."""
@@ -99,4 +103,6 @@ class Patience:
     def wants_ping(self, pings: Pings, now: float) -> bool:
         """Return whether a ping is due. A flush that is confirmed promptly sends none."""
         quiet_seconds = now - max(self._written_at, pings.sent_at)
-        return now < self._due_at and quiet_seconds >= self.stall_seconds / PINGS_PER_STALL
+        # Other subscribers' messages can fill the line too, and only pings measure that delay.
+        may_be_in_transit = now < self._due_at(self._backlog_max)
+        return may_be_in_transit and quiet_seconds >= self.stall_seconds / PINGS_PER_STALL

@@ -82,6 +82,7 @@ class Reader(TopicChannel):
     Attributes:
         numbers: The topics that are being sent, with the reader's number for each topic.
         confirmed: The stamp up to which the reader has confirmed that it has all its messages.
+        unconfirmed_bytes: The bytes of messages queued since the reader last confirmed them all.
         pings: The pings by which flushes check that the reader is running.
     """
 
@@ -90,6 +91,7 @@ class Reader(TopicChannel):
         self.name = name
         self.numbers: dict[bytes, int] = {}
         self.confirmed = NEVER
+        self.unconfirmed_bytes = 0
         self.pings = Pings()
         self._publisher = publisher
         self._budget = budget
@@ -119,6 +121,7 @@ class Reader(TopicChannel):
             self._owes_mark = False
         if stamp > self._sent:  # noqa: PLR1730 - faster than max()
             self._sent = stamp
+        self.unconfirmed_bytes += wire.HEADER.size + len(body)
         self.queue(kind, number, stamp, body)
 
     def mark(self, *, may_idle: bool = True) -> int:
@@ -204,6 +207,8 @@ class Reader(TopicChannel):
         if stamp >= self._replayed:  # no replay is under way
             self.confirmed = stamp
             self._deferred_ack = None
+            if stamp >= self._sent:
+                self.unconfirmed_bytes = 0
         elif self._deferred_ack is None:
             # Replacing an earlier one would never confirm a reader that keeps adding topics.
             self._deferred_ack = _DeferredAck(stamp, self._replayed)
