@@ -63,7 +63,7 @@ def open_pair(gossip_network, monkeypatch):
     return open_pair
 
 
-@pytest.mark.parametrize("size", [ITEM_BYTES, 10**7])
+@pytest.mark.parametrize("size", [ITEM_BYTES, 10**6, 10**7])
 async def test_a_stream_fills_a_far_link_right_after_the_join(open_pair, size):
     async with open_pair() as pair:
         with trio.fail_after(3):
@@ -87,6 +87,14 @@ async def test_a_reader_that_stops_pauses_its_handler(
         assert window.WINDOW_BUDGET_BYTES - pair.budget.free == window_bytes - STREAM_WINDOW_BYTES
         batch_bytes = STREAM_WINDOW_BYTES + 2 * ITEM_BYTES
         assert pair.unread_bytes <= window_bytes + batch_bytes
+
+
+@pytest.mark.parametrize("size", [100_000, 300_000, 10**6])
+async def test_waiting_for_a_long_item_does_not_make_a_slow_reader_fast(open_pair, size):
+    async with open_pair() as pair, pair.stream(size=size) as items:
+        for _ in range(8):
+            await pair.read(items, 1, pause=1)
+            assert pair.unread_bytes <= size + 2 * STREAM_WINDOW_BYTES
 
 
 async def test_a_reader_that_slows_down_returns_the_memory(open_pair):

@@ -29,6 +29,7 @@ def test_a_peer_is_far_only_if_several_pings_were_all_slow(samples, expected):
 def test_only_a_reader_that_waits_and_has_not_finished_widens(has_waited, is_released):
     window = Window(WindowBudget(count().__next__, print))
     window.advance(WINDOW, 1)
+    window.missing = WIDE_WINDOW_BYTES
     window.has_reader_waited = has_waited
     if is_released:
         window.release()

@@ -192,6 +192,8 @@ class Inlet(_End):
         self.received = 0
         self._read = 0
         self._reported = 0
+        self._has_delivered = False
+        """Whether the reader has got items with its last report, or since."""
         """The total that the sender was last told has been read. Its window starts there."""
         self._report: Callable[[int], None] = lambda _: None
         self._partial = bytearray()
@@ -210,6 +212,8 @@ class Inlet(_End):
         self._report = report
         if self._waiter:
             self.window.has_reader_waited = True
+        if not self._parts:
+            self.window.on_first_unread()
         self._parts.append(data)
         self._wake()
 
@@ -235,7 +239,11 @@ class Inlet(_End):
         # travels. A wide window is no reason to wait longer: senders before 0.11 ignore it.
         if self._read - self._reported >= STREAM_WINDOW_BYTES // 2:
             self._reported = self._read
-            self.post(partial(self._report, self._read))
+            missing = 0 if items else self._missing()
+            self.post(partial(self._on_taken, self._read, missing, self._has_delivered))
+            self._has_delivered = False
+        if items:
+            self._has_delivered = True
         if items or self._parts or not is_closed:
             return items
         self.release()
@@ -244,6 +252,20 @@ class Inlet(_End):
         if self._partial:
             raise AnswerError("the stream ended in the middle of an item")
         return None
+
+    def _on_taken(self, total: int, missing: int, is_after_items: bool) -> None:
+        """Tell the window and the sender of the reader's progress, in the member's thread."""
+        self.window.missing = missing
+        if is_after_items:
+            self.window.on_reader_back()
+        self._report(total)
+
+    def _missing(self) -> int:
+        """Return the bytes that the incomplete item lacks, or 0 if its length is unknown."""
+        if len(self._partial) < _LENGTH.size:
+            return 0
+        length: int = _LENGTH.unpack_from(self._partial)[0]
+        return _LENGTH.size + length - len(self._partial)
 
     def _pop_batch(self) -> bytes:
         """Remove about one initial window of bytes.

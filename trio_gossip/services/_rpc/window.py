@@ -31,6 +31,9 @@ FAR_SECONDS: Final = 0.01
 _ROUND_TRIPS_AHEAD: Final = 3
 """Round trips of reading that a window covers. It must outgrow TCP's slow start, which doubles."""
 
+_PROMPT_ROUND_TRIPS: Final = 0.25
+"""Round trips within which a reader that keeps up takes the bytes that have arrived."""
+
 
 class Distance:
     """The shortest round trip of the pings on one connection.
@@ -94,10 +97,14 @@ class WindowBudget:
 class Window:
     """The bytes that the handler of one stream may send.
 
+    Even a slow reader waits for the rest of a long item. So the window widens only for that rest,
+    until the reader has once come back promptly for a further item.
+
     Attributes:
         budget: Pays for all beyond ``STREAM_WINDOW_BYTES``. Without one, the window does not widen.
         limit: The total that the handler has been allowed to send. It never decreases.
         has_reader_waited: Whether bytes have found the reader waiting in the current round trip.
+        missing: The bytes that the reader still lacks of the item that it is waiting for.
     """
 
     def __init__(self, budget: WindowBudget | None) -> None:
@@ -106,9 +113,23 @@ class Window:
         self.has_reader_waited = False
         self._wanted = STREAM_WINDOW_BYTES
         self._borrowed = 0
+        self.missing = 0
+        self._unread_since = -math.inf
+        self._shortest_lag = math.inf
         # The time, and the total that had been read, when the current round trip began.
         self._began_at = -math.inf
         self._read_before = 0
+
+    def on_first_unread(self) -> None:
+        """Record that bytes have arrived for a reader that had taken all others."""
+        if self.budget is not None:
+            self._unread_since = self.budget.clock()
+
+    def on_reader_back(self) -> None:
+        """Record how long bytes lay unread while the reader was busy with earlier items."""
+        if self.budget is not None:
+            lag = self.budget.clock() - self._unread_since
+            self._shortest_lag = min(self._shortest_lag, lag)
 
     def advance(self, read: int, far_round_trip: float | None) -> int:
         """Move the window to the total that the reader has taken, and return its size."""
@@ -116,12 +137,16 @@ class Window:
         if self.budget is None:
             return self.limit - read
         if far_round_trip is None:
-            self._wanted = STREAM_WINDOW_BYTES
+            wanted = STREAM_WINDOW_BYTES
         else:
             self._follow_reader(read, far_round_trip, self.budget.clock())
+            wanted = self._wanted
+            has_kept_up = self._shortest_lag < far_round_trip * _PROMPT_ROUND_TRIPS
+            if not has_kept_up:
+                wanted = min(wanted, self.missing + STREAM_WINDOW_BYTES)
 
         # What has been allowed may be under way, so a window shrinks only as it is read.
-        size = max(self._wanted, self.limit - read)
+        size = max(wanted, self.limit - read)
         self._borrowed = self.budget.exchange(self._borrowed, size - STREAM_WINDOW_BYTES)
         self.limit = read + STREAM_WINDOW_BYTES + self._borrowed
         return self.limit - read
