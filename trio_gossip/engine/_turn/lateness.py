@@ -88,7 +88,10 @@ class Lateness:
         if first is None or not first.is_from(ack.member):
             return False
         # A suspect is pinged again within ``reprobe``. A later ping may have met another pause.
-        is_successive = first.pinged < ack.pinged <= first.arrived + self._config.reprobe
+        # So a longer delay has two pings under way at once, which repeated pauses cannot imitate.
+        reprobe = self._config.reprobe
+        pinged_by = first.arrived if first.seconds > reprobe else first.arrived + reprobe
+        is_successive = first.pinged < ack.pinged < pinged_by
         is_similar = 1 / SIMILAR_FACTOR <= ack.seconds / first.seconds <= SIMILAR_FACTOR
         came_together = ack.arrived - first.arrived < self._config.rto_floor
         return is_successive and is_similar and not came_together
