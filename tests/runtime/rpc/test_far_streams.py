@@ -8,7 +8,7 @@ import trio
 
 from tests.slow_lines import slow_lines
 from trio_gossip.services._rpc import window
-from trio_gossip.services._rpc.window import STREAM_WINDOW_BYTES, WIDE_WINDOW_BYTES
+from trio_gossip.services._rpc.window import STREAM_WINDOW_BYTES, WINDOW_BYTES_MAX
 
 pytestmark = pytest.mark.long
 
@@ -58,7 +58,7 @@ def open_pair(gossip_network, monkeypatch):
         async with gossip_network.clusters("a", "b") as members:
             pair = Pair(*members)
             yield pair
-            assert pair.budget.free == window.WINDOW_BUDGET_BYTES
+            assert pair.budget.free == window.BUDGET_BYTES_MAX
 
     return open_pair
 
@@ -75,7 +75,7 @@ async def test_a_stream_fills_a_far_link_right_after_the_join(open_pair, size):
     [
         pytest.param(0.004, 200, 0, STREAM_WINDOW_BYTES, id="near"),
         pytest.param(0.15, 40, 0.1, STREAM_WINDOW_BYTES, id="slow"),
-        pytest.param(0.15, 900, 0, WIDE_WINDOW_BYTES, id="far and fast"),
+        pytest.param(0.15, 900, 0, WINDOW_BYTES_MAX, id="far and fast"),
     ],
 )
 async def test_a_reader_that_stops_pauses_its_handler(
@@ -84,7 +84,7 @@ async def test_a_reader_that_stops_pauses_its_handler(
     async with open_pair(round_trip) as pair, pair.stream() as items:
         await pair.read(items, count, pause)
         await trio.sleep(2)
-        assert window.WINDOW_BUDGET_BYTES - pair.budget.free == window_bytes - STREAM_WINDOW_BYTES
+        assert window.BUDGET_BYTES_MAX - pair.budget.free == window_bytes - STREAM_WINDOW_BYTES
         batch_bytes = STREAM_WINDOW_BYTES + 2 * ITEM_BYTES
         assert pair.unread_bytes <= window_bytes + batch_bytes
 
@@ -100,13 +100,13 @@ async def test_waiting_for_a_long_item_does_not_make_a_slow_reader_fast(open_pai
 async def test_a_reader_that_slows_down_returns_the_memory(open_pair):
     async with open_pair() as pair, pair.stream() as items:
         await pair.read(items, 60)
-        assert pair.budget.free < window.WINDOW_BUDGET_BYTES
+        assert pair.budget.free < window.BUDGET_BYTES_MAX
         await pair.read(items, 150, pause=0.2)
-        assert pair.budget.free == window.WINDOW_BUDGET_BYTES
+        assert pair.budget.free == window.BUDGET_BYTES_MAX
 
 
 async def test_a_stream_goes_on_when_another_holds_the_whole_budget(open_pair, monkeypatch):
-    monkeypatch.setattr(window, "WINDOW_BUDGET_BYTES", 100_000)
+    monkeypatch.setattr(window, "BUDGET_BYTES_MAX", 100_000)
     async with open_pair() as pair, pair.stream(100) as items:
         await pair.read(items, 50)
         await pair.read_all(50)

@@ -8,7 +8,7 @@ from tests.services.rpc.test_items import Link
 from trio_gossip._model.failures import Outcome
 from trio_gossip.codec.messages import Answer
 from trio_gossip.services._rpc.window import STREAM_WINDOW_BYTES as WINDOW
-from trio_gossip.services._rpc.window import WIDE_WINDOW_BYTES, Distance, Window, WindowBudget
+from trio_gossip.services._rpc.window import WINDOW_BYTES_MAX, Distance, Window, WindowBudget
 
 
 @pytest.mark.parametrize(
@@ -29,7 +29,7 @@ def test_a_peer_is_far_only_if_several_pings_were_all_slow(samples, expected):
 def test_only_a_reader_that_waits_and_has_not_finished_widens(has_waited, is_released):
     window = Window(WindowBudget(count().__next__, print))
     window.advance(WINDOW, 1)
-    window.missing = WIDE_WINDOW_BYTES
+    window.missing = WINDOW_BYTES_MAX
     window.has_reader_waited = has_waited
     if is_released:
         window.release()
@@ -42,7 +42,7 @@ def widened_stream():
     link.settle()
     stream.put(b"")
     link.settle()
-    stream.inlet.window.limit = WIDE_WINDOW_BYTES
+    stream.inlet.window.limit = WINDOW_BYTES_MAX
     report = (4).to_bytes(8) + (2**20).to_bytes(4)
     link.caller.send(Answer(stream.number, Outcome.READ, report))
     link.settle()

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from trio_gossip._model.errors import AnswerError
 from trio_gossip.codec import DecodeError
-from trio_gossip.services._rpc.window import STREAM_WINDOW_BYTES, WIDE_WINDOW_BYTES, Window
+from trio_gossip.services._rpc.window import STREAM_WINDOW_BYTES, WINDOW_BYTES_MAX, Window
 
 if TYPE_CHECKING:
     from trio_gossip.services._rpc.channel import Channel
@@ -173,7 +173,7 @@ class Outlet(_End):
         if not self._read < total <= self._sent:
             raise DecodeError("field")
         self._read = total
-        self._limit = max(self._limit, total + min(window, WIDE_WINDOW_BYTES))
+        self._limit = max(self._limit, total + min(window, WINDOW_BYTES_MAX))
         self._due.append(self)
         self._flush()
 

@@ -17,10 +17,10 @@ STREAM_WINDOW_BYTES: Final = 64 * 1024
 has widened this window. Beyond it, the handler pauses at its ``yield``.
 """
 
-WIDE_WINDOW_BYTES: Final = 4 * 1024 * 1024
+WINDOW_BYTES_MAX: Final = 4 * 1024 * 1024
 """Maximum bytes to which a reader widens its window while it waits for a distant handler."""
 
-WINDOW_BUDGET_BYTES: Final = 32 * 1024 * 1024
+BUDGET_BYTES_MAX: Final = 32 * 1024 * 1024
 """Maximum bytes by which all readers of a member together widen their windows. Beyond it, a stream
 continues with the window that it has, which ``ask_window_full`` counts.
 """
@@ -81,8 +81,8 @@ class WindowBudget:
 
     def __init__(self, clock: Callable[[], float], increment: Callable[[str], None]) -> None:
         self.clock = clock
-        self.free = WINDOW_BUDGET_BYTES
-        self._increment = increment
+        self.free = BUDGET_BYTES_MAX
+        self.increment = increment
 
     def exchange(self, held: int, wanted: int) -> int:
         """Take back ``held`` bytes, and return as many of the ``wanted`` bytes as are free."""
@@ -90,7 +90,7 @@ class WindowBudget:
         granted = min(wanted, self.free)
         self.free -= granted
         if granted < wanted:
-            self._increment("ask_window_full")
+            self.increment("ask_window_full")
         return granted
 
 
@@ -165,7 +165,7 @@ class Window:
         bytes_per_second = (read - self._read_before) / elapsed
         needed = int(bytes_per_second * round_trip * _ROUND_TRIPS_AHEAD)
         # A reader that always finds items would gain nothing from a wider window.
-        ceiling = WIDE_WINDOW_BYTES if self.has_reader_waited else self._wanted
+        ceiling = WINDOW_BYTES_MAX if self.has_reader_waited else self._wanted
         self._wanted = max(min(needed, ceiling), STREAM_WINDOW_BYTES)
 
         self._began_at = now
