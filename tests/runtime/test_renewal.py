@@ -177,6 +177,18 @@ async def test_all_work_resumes_soon(world, nursery, far_cluster, here, there, s
 
 
 @pytest.mark.long
+async def test_topics_resume_if_only_the_publisher_has_seen_a_failure(world, nursery, far_cluster):
+    a, b = await far_cluster("ab")
+    traffic = Traffic(nursery, a, b)
+    failures = world.listen([a, b], MemberFailed)
+    await trio.sleep(2)
+    back_at = await outage(world, "a", "b", 14)
+    await trio.sleep(4)
+    assert [event.member.name for event in failures] == ["b"]
+    assert traffic.delays_after(back_at)["topics"] < 4
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 async def test_a_flapping_link_loses_and_repeats_no_message(world, nursery, far_cluster, seed):
     rng = random.Random(seed)

@@ -75,3 +75,27 @@ async def test_a_hanging_handshake_is_given_up(host):
         await wait_all_tasks_blocked()
         await renew(host, trio.sleep_forever)
     assert stream.is_closed
+
+
+async def test_a_refused_successor_is_dialled_again(host):
+    process = Process()
+    messages = await host.follow(process)
+    process.lose_output()
+    process.publish(b"1")
+    await renew(host, fails(DialFailure.REFUSED), fails(DialFailure.REFUSED), process.dial)
+    assert await arrived(messages, 1) == [b"1"]
+
+
+async def test_the_dials_of_a_successor_slow_down_and_end(host):
+    await host.follow(Process())
+    began_at = trio.current_time()
+    dialled_at = []
+
+    async def refuse():
+        dialled_at.append(trio.current_time())
+        return ScriptedStream(b"")
+
+    await renew(host, *[refuse] * 100)
+    await trio.sleep(3 * STREAM_TIMEOUT)
+    assert len(dialled_at) < 30
+    assert dialled_at[-1] <= began_at + STREAM_TIMEOUT
