@@ -95,7 +95,18 @@ async def test_the_dials_of_a_successor_slow_down_and_end(host):
         dialled_at.append(trio.current_time())
         return ScriptedStream(b"")
 
-    await renew(host, *[refuse] * 100)
+    await renew(host, refuse)
     await trio.sleep(3 * STREAM_TIMEOUT)
     assert len(dialled_at) < 30
     assert dialled_at[-1] <= began_at + STREAM_TIMEOUT
+
+
+async def test_a_second_outage_replaces_a_successor_that_is_still_dialling(host):
+    process = Process()
+    messages = await host.follow(process)
+    await renew(host, trio.sleep_forever)
+    dialled = host.dialled
+    await renew(host, process.dial)
+    process.publish(b"1")
+    assert await arrived(messages, 1) == [b"1"]
+    assert host.dialled == dialled + 1
