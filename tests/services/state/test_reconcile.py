@@ -6,7 +6,7 @@ from tests.services.state.world import START_MS, StateWorld
 from trio_gossip._model.errors import RemoteProtocolError
 from trio_gossip.services._state import rate_limit
 from trio_gossip.services._state.plane import COMPARED_MAX, HELD_SECONDS
-from trio_gossip.services._state.reconcile import CHUNK_BYTES
+from trio_gossip.services._state.reconcile import CHUNK_BYTES, answer_dump
 from trio_gossip.services._state.records import Record, Scope
 from trio_gossip.services._state.wire import (
     Chunk,
@@ -42,6 +42,17 @@ def test_a_full_response_still_reports_a_forgotten_deletion():
         world.write("a", f"k{number}", bytes(CHUNK_BYTES // 3))
     world.exchange_all("b", "a")
     assert world.get("b", "deleted") is None
+
+
+@pytest.mark.parametrize(("value_bytes", "records_min"), [(1, 640), (200, 600), (1000, 150)])
+def test_a_dump_fills_its_chunk_up_to_the_limit_of_bytes_or_of_records(value_bytes, records_min):
+    world = StateWorld()
+    for number in range(700):
+        world.write("a", f"k{number}", bytes(value_bytes))
+    keys = world.replica("a")
+    chunk = answer_dump(keys, DumpRequest(keys.scope), CHUNK_BYTES)
+    assert records_min <= len(chunk.records) <= 640
+    assert len(encode_chunk(chunk)) <= CHUNK_BYTES
 
 
 def test_a_missing_peer_or_a_malformed_response_ends_a_comparison():
