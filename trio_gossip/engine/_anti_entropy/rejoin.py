@@ -3,6 +3,9 @@
 Most failed members are just restarting, so attempts are frequent at first and then back off. They
 continue for ``rejoin_memory`` seconds for a member and indefinitely for a seed, so a partition
 heals without an operator.
+
+A member whose last peer has failed searches at a steady rate for a while. Its peers may restart
+without having it as a seed. Until it finds them, they serve without its data and repeat its jobs.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 import attrs
 
 from trio_gossip._model.errors import PeerBusyError
+from trio_gossip._model.members import Member, MemberState
 from trio_gossip._util.lru import LRUDict
 from trio_gossip.codec.messages import Dead
 from trio_gossip.engine._probe import RESERVED, SimpleProbe
@@ -22,7 +26,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from trio_gossip._model.addresses import Address
-    from trio_gossip._model.members import Member, MemberState
     from trio_gossip.engine._anti_entropy.preflight import JoinPreflight
     from trio_gossip.engine._anti_entropy.push_pull import PushPull
     from trio_gossip.engine._anti_entropy.sessions import SyncCallback
@@ -82,6 +85,12 @@ they can. An attempt to reach a seed cannot.
 SCAN_INTERVAL: Final = 0.1
 """Minimum seconds between two scans for attempts that are due."""
 
+SEARCH_SECONDS: Final = 60.0
+"""Seconds for which the only survivor searches for its peers, once per ``probe_interval``."""
+
+SEARCH_FANOUT: Final = 3
+"""Number of seeds, and of other lost addresses, that one round of the search tries."""
+
 
 @attrs.define(slots=True, weakref_slot=False)
 class _Lost:
@@ -128,6 +137,9 @@ class Rejoin:
         """
         self._dialling: dict[Address, ExchangeId] = {}
         """The latest exchange with each address, while that exchange is open."""
+        self._search_at = math.inf
+        """The time of the next round of the only survivor's search, if one is in progress."""
+        self._search_until = 0.0
 
     def start(self) -> None:
         """Start the attempts, or resume them after a leave."""
@@ -191,9 +203,14 @@ class Rejoin:
 
     def member_changed(self, member: Member, was: MemberState | None) -> None:
         """Start retrying a member that has failed, or a seed whose member has left."""
-        del was
-        if not member.is_active:
-            self.lost(member.address, member.name)
+        if member.is_active:
+            return
+        context = self._context
+        was_active = was is not None and was.is_active
+        if was_active and member.state is MemberState.FAILED and context.table.active == 1:
+            self._search_at = context.now + context.config.probe_interval
+            self._search_until = context.now + SEARCH_SECONDS
+        self.lost(member.address, member.name)
 
     def tick(self) -> None:
         """Handle the timer: make the attempts that are due."""
@@ -208,6 +225,8 @@ class Rejoin:
                 continue
             self._try(address, lost)
             self._set_next(address, lost)
+        if self._search_at <= context.now:
+            self._search()
         self._set_timer()
 
     def open(self, address: Address, name: str | None) -> bool:
@@ -271,6 +290,43 @@ class Rejoin:
         lost.probe = SimpleProbe(self._probes, held.name, address, RESERVED)
         lost.probe.start(partial(self._on_probed, address, lost), ACK_SECONDS, 1, held)
 
+    def _search(self) -> None:
+        """Run one round of the only survivor's search, or end the search."""
+        context = self._context
+        if context.table.active > 1 or context.now > self._search_until:
+            self._search_at = math.inf
+            return
+        self._search_at = context.now + context.config.probe_interval
+        names = {
+            address: lost.name
+            for address, lost in self._lost.items()
+            if self._is_lost(address, lost.name)
+        }
+        # Seeds are drawn separately, so that many failed members do not crowd them out.
+        seeds = [address for address in names if address in self._seeds]
+        others = [address for address in names if address not in self._seeds]
+        for group in (seeds, others):
+            for address in context.rng.sample(group, min(len(group), SEARCH_FANOUT)):
+                self._look_for(address, names[address])
+
+    def _look_for(self, address: Address, name: str | None) -> None:
+        """Try an address without cancelling an earlier attempt, which may just be slow."""
+        context = self._context
+
+        def probed(is_acked: bool) -> None:
+            if is_acked and not context.leaving:
+                self.open(address, name)
+
+        held = None if name is None else self._claim_builder.claim_to_refute(name)
+        if address in self._seeds and address not in self._dialling:
+            context.counters.increment("rejoin_tried")
+            self._dial(address, None)
+        # On protocols with a preflight, a ping could disturb an unrelated process: see ``_try``.
+        elif held is not None and not context.traits.looks_first:
+            context.counters.increment("rejoin_tried")
+            probe = SimpleProbe(self._probes, held.name, address, RESERVED)
+            probe.start(probed, ACK_SECONDS, 1, held)
+
     def _on_probed(self, address: Address, lost: _Lost, is_acked: bool) -> None:
         lost.probe = None
         if is_acked:
@@ -310,7 +366,7 @@ class Rejoin:
         context = self._context
         if self._next_due is None:
             self._next_due = min(self._lost.values(), key=lambda lost: lost.at, default=None)
-        at = math.inf if self._next_due is None else self._next_due.at
+        at = math.inf if self._next_due is None else min(self._next_due.at, self._search_at)
         if at < math.inf:
             context.timers.set(("rejoin", 0), max(at, context.now + SCAN_INTERVAL))
 
