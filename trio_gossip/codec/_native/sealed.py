@@ -55,6 +55,11 @@ def is_sealed_stream(data: bytes) -> bool:
     return bool(rest) and (rest[0] in _NATIVE_STREAMS or rest[0] == _MEMBERLIST_STREAM)
 
 
+def is_labelled(data: bytes) -> bool:
+    """Return whether data that could not be decoded starts with a label, which is never empty."""
+    return len(data) >= 2 and data[0] == _MEMBERLIST_LABEL and data[1] > 0
+
+
 def _without_label(data: bytes) -> bytes:
     if len(data) < 2 or data[0] != _MEMBERLIST_LABEL:
         return data
