@@ -216,7 +216,7 @@ class DiagnosticsMixin:
         store_trouble = None if driver.store is None else driver.store.trouble
         return {
             "no quorum": self._describe_lapse(),
-            "refused": finding.advice or "",
+            "refused": finding.advice or driver.name_hold.advice,
             "cut off": cut_off,
             "hard to reach": engine.statistics().reach_trouble,
             "not saving": store_trouble or "",

@@ -38,6 +38,7 @@ class Hold(Enum):
 
     LEAVING = auto()
     REFUSED = auto()
+    NAME = auto()
     QUORUM = auto()
     HUNG = auto()
     UNRESPONSIVE = auto()
@@ -47,7 +48,7 @@ class Hold(Enum):
     EXPIRING = auto()
 
 
-_CATCHING_UP: Final = (Hold.QUORUM, Hold.STORE, Hold.STATE, Hold.EXPIRING)
+_CATCHING_UP: Final = (Hold.NAME, Hold.QUORUM, Hold.STORE, Hold.STATE, Hold.EXPIRING)
 """The holds of a member that knows that it may lack data."""
 
 
@@ -99,6 +100,11 @@ class Readiness(Feature):
         """Return whether the member is ready. Any thread may read this."""
         # The lease is read first: it is granted only after the holds of catching up are set.
         return self.has_lease() and not (self._holds or self._host.stopped)
+
+    @property
+    def is_refused(self) -> bool:
+        """Return whether the cluster refuses this process, or knows another one under its name."""
+        return Hold.REFUSED in self._holds or Hold.NAME in self._holds
 
     @property
     def is_catching_up(self) -> bool:

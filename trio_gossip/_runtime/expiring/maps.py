@@ -268,7 +268,7 @@ class ExpiringMaps:
 
     def _is_cut_off(self) -> bool:
         """Return whether peers may be running that this member cannot reach at all."""
-        if Hold.REFUSED in self._readiness:
+        if self._readiness.is_refused:
             return True
         if self._host.config.quorum:
             return False  # this member has its lease, so the peers that it cannot reach have none

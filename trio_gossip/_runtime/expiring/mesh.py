@@ -139,8 +139,9 @@ class Mesh(Feature):
         report = MemberReport(0)
         # A member that is joining does not know yet whether there are keys to fetch.
         is_joining = Hold.JOINING in self._readiness
+        lacks_keys = self._key_wait.is_waiting or Hold.NAME in self._readiness
         # Without its lease, it must not vouch for a member that was cut off together with it.
-        if self._key_wait.is_waiting or is_joining or not self._readiness.has_lease():
+        if lacks_keys or is_joining or not self._readiness.has_lease():
             report |= MemberReport.BEHIND
         if Hold.LEAVING in self._readiness:
             report |= MemberReport.LEAVING
@@ -447,10 +448,15 @@ class Mesh(Feature):
         pause = first_pause
         with scope:
             while True:
+                dialled_at = trio.current_time()
                 await self._run_connection(member, sender)
                 if scope.cancel_called:  # the name may belong to a new process by now
                     return
-                pause = first_pause if sender.is_accepted else min(2 * pause, longest_pause)
+                # Two processes with one name displace each other's connection as soon as it is
+                # accepted, so only one that has lasted resets the pause.
+                has_lasted = trio.current_time() - dialled_at > 2 * longest_pause
+                was_stable = sender.is_accepted and has_lasted
+                pause = first_pause if was_stable else min(2 * pause, longest_pause)
                 was_settled = sender.patience.standing is PeerStanding.SETTLED
                 sender = self._new_sender(member.name)
                 # A wait for this peer has just begun, and needs its timer. An earlier one has it.

@@ -58,6 +58,10 @@ class Refutation:
         self._reported: LRUDict[tuple[str, Address], float] = LRUDict()
         self.former: deque[Address] = deque(maxlen=4)
         """The last addresses that this process had before its current one."""
+        self.holder: Address | None = None
+        """The address that keeps this member's name, according to the last report of a conflict."""
+        self.conflict_at = -math.inf
+        """When that report arrived."""
 
     def is_mine(self, address: Address) -> bool:
         """Return whether this process has or had an address, so that it may respond there."""
@@ -181,6 +185,8 @@ class Refutation:
         other = message.other if message.holder == mine.address else message.holder
         if other != mine.address:
             context.is_duplicate = message.holder != mine.address
+            self.holder = message.holder
+            self.conflict_at = context.now
             self.report(mine, other, message.holder)
 
     def met(self, address: Address) -> None:

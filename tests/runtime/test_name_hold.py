@@ -1,0 +1,80 @@
+"""Two processes with one name: the loser is not ready, and nobody redials in a loop."""
+
+from contextlib import suppress
+
+import pytest
+import trio
+
+from trio_gossip import Config, JoinError, open_cluster
+from trio_gossip.testing import GossipNetwork
+
+pytestmark = pytest.mark.long
+
+
+async def start_twins(network, nursery, seeds):
+    """Start seeds and the twins x and y, and return the members and cancel scopes by host."""
+    members = {}
+    scopes = {}
+
+    async def run(number, name, host, delay):
+        await trio.sleep(delay)
+        config = Config.lan(name=name, seed=100 * network.seed + number, incarnation=1)
+        with trio.CancelScope() as scopes[host]:
+            async with (
+                network.transport(host) as transport,
+                open_cluster(config, transport) as members[host],
+            ):
+                with suppress(JoinError):
+                    await members[host].join([f"{seed}:7946" for seed in seeds])
+                await trio.sleep_forever()
+
+    rows = [("web", "x", 3), ("web", "y", 3), *((seed, seed, 0) for seed in seeds)]
+    for number, row in enumerate(rows):
+        nursery.start_soon(run, number, *row)
+    await trio.sleep(20)
+    return members, scopes
+
+
+@pytest.mark.parametrize("ending", ["holder crashes", "holder leaves", "all crash"])
+def test_loser_is_ready_only_after_the_holder_has_gone(ending):
+    async def play(network):
+        async with trio.open_nursery() as nursery:
+            members, scopes = await start_twins(network, nursery, "a")
+            holder = members["a"].member("web").address.host
+            loser = members["y" if holder == "x" else "x"]
+            members["a"].expiring("revoked", ttl=3600).set_json("token", True)
+            for _ in range(60):
+                await trio.sleep(1)
+                assert members[holder].is_ready
+                assert not loser.is_ready
+            kind, advice = loser.trouble()
+            assert kind == "refused"
+            assert f"{holder}:7946 has this member's name" in advice
+
+            if ending == "holder leaves":
+                await members[holder].leave()
+            if ending == "all crash":
+                scopes["a"].cancel()
+            scopes[holder].cancel()
+            with trio.fail_after(60):
+                await loser.wait_ready()
+            if ending != "all crash":
+                assert loser.expiring("revoked", ttl=3600).get("token")
+            nursery.cancel_scope.cancel()
+
+    network = GossipNetwork(0)
+    network.run(play, network)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_twins_at_two_seeds_cause_few_connections(seed):
+    async def play(network):
+        async with trio.open_nursery() as nursery:
+            members, _ = await start_twins(network, nursery, "ab")
+            members["a"].expiring("revoked", ttl=3600).set_json("token", True)
+            await trio.sleep(10)
+            assert members["a"].statistics().engine.counters["expiring_comparisons"] < 50
+            nursery.cancel_scope.cancel()
+
+    network = GossipNetwork(seed)
+    network.run(play, network)
