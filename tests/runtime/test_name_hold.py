@@ -78,3 +78,26 @@ def test_twins_at_two_seeds_cause_few_connections(seed):
 
     network = GossipNetwork(seed)
     network.run(play, network)
+
+
+def test_loser_waits_while_the_holder_answers_and_then_catches_up():
+    async def play(network):
+        async with trio.open_nursery() as nursery:
+            members, scopes = await start_twins(network, nursery, "a")
+            holder = members["a"].member("web").address.host
+            loser = members["y" if holder == "x" else "x"]
+            scopes["a"].cancel()  # nobody repeats the report of the conflict
+            await trio.sleep(60)
+            readiness = loser._driver.readiness
+            assert "has this member's name" in readiness.cause
+
+            scopes[holder].cancel()
+            causes = []
+            readiness.listeners.append(lambda: causes.append(readiness.cause))
+            with trio.fail_after(60):
+                await loser.wait_ready()
+            assert "this member is fetching the expiring keys" in causes
+            nursery.cancel_scope.cancel()
+
+    network = GossipNetwork(0)
+    network.run(play, network)

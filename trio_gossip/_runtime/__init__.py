@@ -3,6 +3,7 @@
 ``driver.py`` has the main loop, and creates the features. Two of those concern all others:
 
 ``readiness.py`` holds the reasons why a member is not ready. Features set them, and listen to it.
+``name_hold.py`` sets the one of a process that has lost its name to another.
 
 ``drain.py`` stops accepting calls and jobs, waits for those in progress, and flushes writes,
 messages and topics before the member leaves. Each feature registers its own work there, and the

@@ -285,7 +285,7 @@ class Runners(JobCalls, Feature):
                 self.board.insist(job, is_working=is_working)
         self.board.set_readiness(
             is_ready=readiness.is_ready,
-            is_open=Hold.LEAVING not in readiness and Hold.REFUSED not in readiness,
+            is_open=Hold.LEAVING not in readiness and not readiness.is_refused,
             is_healthy=is_healthy,
         )
         if self.service.is_used:

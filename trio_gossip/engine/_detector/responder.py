@@ -161,7 +161,8 @@ class PingResponder:
         if message.target != context.name:
             context.counters.increment("ping_for_another")
             return
-        context.is_duplicate = False
+        if message.source != context.name:  # a process with the same name speaks for no peer
+            context.is_duplicate = False
         sender = context.table.get(message.source)
         reply_to = message.reply_to
         to = source if reply_to is None or not context.table.knows_address(reply_to) else reply_to
