@@ -109,6 +109,8 @@ class Finding:
         self.stage = StartStage.NEW
         self.standing = Standing.ACCEPTED
         self.joins = 0
+        self.stale_names = 0
+        """The number of ``joins`` that only wait for DNS to give a newer answer."""
         self.own_host: Place | None = None
         self.silence = Silence(peers)
         self._refusal: Refusal | None = None
@@ -159,6 +161,28 @@ class Finding:
             # A new member that has joined a waiting one waits as long.
             for place in self._all_places():
                 self._wait_until = max(self._wait_until, place.wait_until)
+
+    @property
+    def awaits_only_dns(self) -> bool:
+        """Return whether all seeds have been tried, and only stale names prolong the start."""
+        return 0 < self.stale_names == self.joins
+
+    def may_be_stale(self, targets: list[Address]) -> bool:
+        """Return whether a name's addresses may come from a cache that is older than this host.
+
+        The name of a pool lists this host too. If it does not, all of its hosts may have been
+        replaced since.
+        """
+        if self._peers.remote or self._config.quorum:  # this member will found no cluster alone
+            return False
+        hosts = {target.host for target in targets}
+        ipv6 = {host for host in hosts if ":" in host}
+        is_pool = len(ipv6) > 1 or len(hosts - ipv6) > 1  # one host may have an address of each
+        return is_pool and not self.lists_own_host(targets)
+
+    def lists_own_host(self, targets: list[Address]) -> bool:
+        """Return whether one of a name's addresses is this member's host."""
+        return any(self._peers.is_own(target.host) for target in targets)
 
     def doubts(self, *, is_established: bool) -> list[Place]:
         """Return the places to search before the member is ready: they may refuse it.

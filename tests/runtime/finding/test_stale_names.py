@@ -1,0 +1,118 @@
+"""A name that may come from DNS's cache delays readiness, but not the program."""
+
+from contextlib import AsyncExitStack, suppress
+
+import pytest
+import trio
+
+from trio_gossip import JoinError, open_member
+from trio_gossip.testing import GossipNetwork
+
+pytestmark = pytest.mark.long
+
+OWN = "10.0.0.9"
+LIVE = "10.0.0.3"
+GONE = ("10.0.0.1", "10.0.0.2")
+
+
+async def serve(_name):
+    async with open_member(cluster="shop", join=["pods:7946"]):
+        await trio.sleep_forever()
+
+
+def measure(listed, *, later=(), awaits_ready=True, scene="alone"):
+    """Return the seconds that each step of a new pod takes. DNS gives ``later`` after 15 s."""
+    net = GossipNetwork(1)
+    seconds = {}
+    ended = trio.Event()
+
+    async def program(_name):
+        start = net.now
+
+        def record(step):
+            seconds[step] = net.now - start - sum(seconds.values())
+
+        async with open_member(cluster="shop", join=["pods:7946"]) as member:
+            record("open_member")
+            member.publish("news", b"hello")
+            await member.flush_topics()
+            record("flush_topics")
+            with suppress(JoinError):
+                await member.join(["pods:7946"])
+            record("join")
+            member.broadcast(b"bye")
+            if later:
+                await trio.sleep_until(start + 15)
+                net.set_name("pods", *later)
+            if awaits_ready:
+                await member.wait_ready()
+            record("ready")
+        record("exit")
+        ended.set()
+
+    async def main():
+        for host in (OWN, *GONE):
+            net.add_host(host)
+        net.set_name("pods", *listed)
+        async with AsyncExitStack() as stack:
+            if scene == "silent seeds":
+                for host in GONE:
+                    net.isolate(host)
+            if scene == "second worker":
+                await stack.enter_async_context(net.programs(serve, "first", host=OWN))
+            await stack.enter_async_context(net.programs(program, "new", host=OWN))
+            await ended.wait()
+
+    net.run(main)
+    return seconds
+
+
+@pytest.mark.parametrize("call", ["open_member", "flush_topics", "join", "exit"])
+@pytest.mark.parametrize("scene", ["alone", "silent seeds", "second worker"])
+def test_a_stale_name_delays_no_call(call, scene):
+    usual = measure(GONE[:1], awaits_ready=False, scene=scene)
+    assert measure(GONE, awaits_ready=False, scene=scene)[call] <= usual[call] + 0.1
+
+
+def test_readiness_waits_once_and_the_log_says_why(caplog):
+    assert 29 < measure(GONE)["ready"] < 31
+    assert caplog.text.count("may be out of date") == 1
+
+
+def test_an_answer_with_the_own_host_ends_the_wait():
+    assert 14.5 < measure(GONE, later=(OWN, *GONE))["ready"] < 18
+
+
+@pytest.mark.parametrize("listed", [GONE[:1], (OWN, *GONE)])
+def test_other_names_do_not_delay_readiness(listed):
+    assert measure(listed)["ready"] < 1
+
+
+@pytest.mark.parametrize(("cache_seconds", "exits"), [(3, True), (3, False), (29.9, False)])
+def test_a_fresh_answer_leads_to_the_cluster_and_no_write_is_lost(cache_seconds, exits):
+    net = GossipNetwork(1)
+    ended = trio.Event()
+
+    async def program(_name):
+        async with open_member(cluster="shop", join=["pods:7946"]) as member:
+            member.shared.set_json("new", 2)
+            if not exits:
+                await member.wait_ready()
+                assert member.shared.get_json("old") == 1
+        ended.set()
+
+    async def main():
+        for host in (OWN, LIVE, *GONE):
+            net.add_host(host)
+        net.set_name("pods", LIVE)
+        async with net.programs(serve, "old", host=LIVE) as (old,):
+            old.shared.set_json("old", 1)
+            net.set_name("pods", *GONE)
+            expires_at = net.now + cache_seconds
+            async with net.programs(program, "new", host=OWN):
+                await trio.sleep_until(expires_at)
+                net.set_name("pods", LIVE)
+                await ended.wait()
+            assert old.shared.get_json("new") == 2
+
+    net.run(main)
