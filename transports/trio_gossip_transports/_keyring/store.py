@@ -84,13 +84,16 @@ class KeyringStore:
         Unlike :meth:`unsaved`, this is no failure: no retry helps, and the program may save the
         keys itself.
         """
+        return self._keyring.link_warning or self._no_file_warning()
+
+    def _no_file_warning(self) -> str:
         keyring = self._keyring
         is_lasting = keyring.list() == (keyring.saved or self._initial_keys)
         return _NO_FILE if keyring.path is None and not is_lasting else ""
 
     def log_warning(self) -> None:
-        """Log :meth:`warning` after a change, once for all steps of a rotation."""
-        warning = self.warning()
+        """Log that there is no key file to save a change to, once for all steps of a rotation."""
+        warning = self._no_file_warning()
         if warning and not self._has_warned:
             _log.warning("the keys were changed, but %s", warning)
         self._has_warned = bool(warning)

@@ -130,6 +130,7 @@ def handshake_error(error: BaseException) -> HandshakeError:
         return HandshakeError(TLSFault.CLOSED)
     if isinstance(cause, ssl.SSLError):
         reason = cause.reason or ""
-        fault = _BY_REASON.get(reason, TLSFault.OTHER)
+        known_as = reason.replace("TLS_ALERT_", "SSLV3_ALERT_")  # OpenSSL 4 renames these alerts
+        fault = _BY_REASON.get(known_as, TLSFault.OTHER)
         return HandshakeError(fault, "" if fault is not TLSFault.OTHER else reason)
     return HandshakeError(TLSFault.BROKEN)
