@@ -280,7 +280,7 @@ async def test_an_interrupted_call_stops_the_cluster_and_later_calls_do_not_hang
 # -- internal errors that stop a cluster ---------------------------------------------------------
 
 
-async def outcome_of(world, admit):
+async def outcome_of(world, admit, seconds=60):
     """Join c and then b to a cluster with the ``admit`` hook; return the outcome of its block."""
     outcome = []
 
@@ -289,7 +289,7 @@ async def outcome_of(world, admit):
             with catching() as caught:
                 async with open_cluster(config_of("a", admit=admit), transport):
                     task_status.started()
-                    await trio.sleep(60)
+                    await trio.sleep(seconds)
             outcome.extend(caught)
 
     b, _ = await world.cluster_of("bc")
@@ -301,18 +301,34 @@ async def outcome_of(world, admit):
 
 
 ERRORS = [
-    *(KeyError("x"), OSError("full"), trio.BrokenResourceError(), trio.ClosedResourceError()),
-    KeyboardInterrupt(),  # if swallowed, the program would continue without its cluster
+    KeyError("x"),
+    OSError("full"),
+    trio.BrokenResourceError(),
+    trio.ClosedResourceError(),
 ]
 
 
 @pytest.mark.parametrize("error", ERRORS, ids=lambda error: type(error).__name__)
 @pytest.mark.parametrize("about", ["b", "c"])
-async def test_an_error_in_the_admit_hook_stops_the_cluster(world, error, about):
+async def test_an_error_in_the_admit_hook_is_logged_once(world, error, about, caplog):
     """For a third member, the hook runs during a stream write, where an OSError must not be
     mistaken for an error of that stream.
     """
 
+    def admit(member):
+        if member.name == about:
+            raise error
+        return True
+
+    assert await outcome_of(world, admit, seconds=5) == []
+    [record] = [record for record in caplog.records if record.levelname == "ERROR"]
+    assert f"failed for {about}, which is refused: {error!r}" in record.getMessage()
+    assert record.exc_info[1] is error
+
+
+@pytest.mark.parametrize("about", ["b", "c"])
+async def test_an_interrupt_in_the_admit_hook_stops_the_cluster(world, about):
+    error = KeyboardInterrupt()  # if swallowed, the program would continue without its cluster
     raised = []
 
     def admit(member):

@@ -12,6 +12,7 @@ import warnings
 import pytest
 import trio
 
+from tests.engine.faulty import let_hook_errors_escape
 from tests.runtime.life import run
 from tests.runtime.world import catching, config_of, seed_of, until
 from tests.tiers import first_quick
@@ -106,7 +107,8 @@ def leaves(error):
 
 
 @pytest.mark.long
-def test_a_hook_error_at_any_call_propagates_and_ends_the_run():
+def test_an_engine_error_at_any_call_propagates_and_ends_the_run(monkeypatch):
+    let_hook_errors_escape(monkeypatch)
     for kind in (KeyError, OSError, trio.BrokenResourceError, trio.ClosedResourceError):
         times = 0
         while True:

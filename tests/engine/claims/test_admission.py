@@ -4,11 +4,11 @@ import pytest
 
 from tests.engine.bench import Bench, address_of, alive
 from tests.engine.exchanging import record, refusal_of, table
-from trio_gossip import Member
+from trio_gossip import ConfigError, Member
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.errors import RemoteProtocolError
 from trio_gossip._model.failures import DialFailure, RefusalReason
-from trio_gossip.codec.messages import Refusal, SyncMembers
+from trio_gossip.codec.messages import Dead, Refusal, SyncMembers
 
 NEW = Address("h-new-place", 9)
 
@@ -137,11 +137,54 @@ def test_an_incompatible_member_is_rejected_without_affecting_others():
 
 
 @pytest.mark.parametrize("verdict", [None, 1, "yes"])
-def test_a_hook_that_returns_a_non_bool_raises_type_error(verdict):
-    """A coroutine is truthy, so an ``async def`` hook would admit every member."""
+def test_a_hook_that_returns_a_non_bool_refuses_the_candidate(verdict):
     bench = Bench(admit=lambda _: verdict)
-    with pytest.raises(TypeError, match="must return True or False"):
-        bench.receive("a", alive("a"))
+    [remark] = bench.receive("a", alive("a"))
+    assert "must return True or False" in remark.text
+    assert bench.engine.members() == (bench.engine.local,)
+    assert bench.count("admit_failed") == 1
+
+
+def test_a_coroutine_from_the_hook_is_closed():
+    coroutine = AsyncHook()(None)
+    Bench(admit=lambda _: coroutine).receive("a", alive("a"))
+    assert coroutine.cr_frame is None
+
+
+class AsyncHook:
+    async def __call__(self, candidate):
+        return True
+
+
+@pytest.mark.parametrize("hook", [AsyncHook(), AsyncHook().__call__])
+def test_an_async_hook_is_refused_at_the_start(hook):
+    with pytest.raises(ConfigError, match="admit must be a plain function"):
+        Bench(admit=hook)
+
+
+@pytest.mark.parametrize(
+    ("changes", "incarnation"),
+    [({"life": 7}, 2), ({"life": 8}, 1), ({"life": 7, "address": NEW}, 1)],
+)
+def test_a_failing_hook_keeps_only_the_admitted_process(changes, incarnation):
+    verdicts = [True]
+    bench = Bench(admit=lambda _: verdicts.pop())
+    bench.receive("a", alive("a", life=7))
+    bench.receive("a", alive("a", 2, **changes))
+    bench.wait(0.6)
+    assert bench.count("admit_failed") == 1
+    assert bench.member("a").incarnation == incarnation
+
+
+@pytest.mark.parametrize("life", [0, 7])
+def test_with_a_failing_hook_only_a_known_life_returns(life):
+    verdicts = [True]
+    bench = Bench(admit=lambda _: verdicts.pop())
+    bench.receive("a", alive("a", life=life))
+    bench.receive("x", Dead(1, "a", "x"))
+    bench.receive("a", alive("a", 2, life=life))
+    assert bench.count("admit_failed")
+    assert bench.member("a").is_active == bool(life)
 
 
 def test_multicast_and_broadcast_addresses_are_rejected():
