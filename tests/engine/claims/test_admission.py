@@ -182,7 +182,9 @@ def test_with_a_failing_hook_only_a_known_life_returns(life):
     bench = Bench(admit=lambda _: verdicts.pop())
     bench.receive("a", alive("a", life=life))
     bench.receive("x", Dead(1, "a", "x"))
+    bench.answer("a")  # a returning member has to ack a probe
     bench.receive("a", alive("a", 2, life=life))
+    bench.wait(0.6)
     assert bench.count("admit_failed")
     assert bench.member("a").is_active == bool(life)
 
