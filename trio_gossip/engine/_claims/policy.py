@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from trio_gossip._model.addresses import Address
     from trio_gossip._model.failures import Evidence
     from trio_gossip._model.members import Member
-    from trio_gossip.codec.messages import Record, Suspect
+    from trio_gossip.codec.messages import Dead, Record, Suspect
     from trio_gossip.engine._claims.origin import ClaimOrigin
     from trio_gossip.engine.membership._table import Entry
 
@@ -89,6 +89,14 @@ class SuspicionPolicy(ABC):
 
         Return False to have the caller treat the record as an accusation by this member.
         """
+
+    def reported(self, claim: Dead, entry: Entry) -> bool:
+        """Handle another member's verdict on an active member.
+
+        Return False to have the caller take the verdict over, as memberlist always does.
+        """
+        del claim, entry
+        return False
 
     def refutation_recipients(self, claim: Suspect) -> tuple[str, ...]:
         """Return the names of the members that get our refutation of ``claim`` directly."""

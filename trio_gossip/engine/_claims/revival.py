@@ -68,7 +68,7 @@ BATCH: Final = 10
 BACK_MAX: Final = 4096
 """Maximum number of recently returned members that are remembered. The oldest is forgotten first,
 and its claims about unknown members are then accepted without a check. The same limit applies to
-recently joined members, and to members that failed soon after joining.
+recently joined or suspected members, and to members that failed soon after joining.
 """
 
 BRIEF_SECONDS: Final = 60.0
@@ -77,8 +77,8 @@ others, but they cannot reach it. That process must ack a probe before it is acc
 """
 
 AWAY_SECONDS: Final = 30.0
-"""Seconds after a member's return during which its claims about unknown members are checked,
-because its gossip queue and its table may date from before its absence.
+"""Seconds after a member's return during which its verdicts and its claims about unknown members
+are checked, because its gossip queue and its table may date from before its absence.
 """
 
 
@@ -181,8 +181,7 @@ class RevivalCheck:
         sender = origin.peer
         if origin.address is not None:
             sender = self._context.table.name_at(origin.address)
-        back = self._returned.get(sender) if sender is not None else None
-        return back is not None and self._context.now - back < AWAY_SECONDS
+        return sender is not None and self.has_just_returned(sender)
 
     def is_from_elsewhere(self, claim: Alive, origin: ClaimOrigin) -> bool:
         """Return whether a member seems to send its own claim from an address other than it claims.
@@ -326,6 +325,10 @@ class RevivalCheck:
         self._context.timers.cancel(("returns", 0))
 
     # -- recent returns -----------------------------------------------------------------
+
+    def has_just_returned(self, name: str) -> bool:
+        """Return whether a failed member became active within the last ``AWAY_SECONDS``."""
+        return self._context.now - self._returned.get(name, -math.inf) < AWAY_SECONDS
 
     def member_changed(self, member: Member, was: MemberState | None) -> None:
         """Record joins, returns, and failures that occur soon after a join."""

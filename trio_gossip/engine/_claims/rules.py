@@ -334,6 +334,8 @@ class Claims:
             left = with_state(member, MemberState.LEFT, claim.incarnation)
             self._writer.write(left, Reason.GOODBYE, claim)
             return
+        if self.policy.reported(claim, entry):
+            return  # The policy doubts the verdict, and finds out for itself.
         # An accusation and a dead claim in one packet come from the member that confirmed a crash,
         # which notifies the others directly.
         is_sudden = member.state is MemberState.SUSPECT and entry.changed_at == context.now

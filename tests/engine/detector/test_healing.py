@@ -1,0 +1,165 @@
+"""A host that returns fails nobody else, and hides no real failure."""
+
+import random
+
+import pytest
+
+from tests.engine.bench import alive
+from tests.engine.detecting import (
+    OTHERS,
+    REFUSED,
+    ROUND,
+    accuse,
+    fails_after,
+    last_ping,
+    nack,
+    suspect_publicly,
+    suspicion_of,
+    watching,
+)
+from trio_gossip import MemberFailed, MemberState
+from trio_gossip.codec.messages import Dead, IndirectPing, Suspect
+from trio_gossip.engine._claims.revival import AWAY_SECONDS
+from trio_gossip.engine._context import ANSWERS_MAX
+from trio_gossip.engine._detector.suspicion import SuspicionStage
+from trio_gossip.testing import Observer, Simulation
+
+VERDICT = Dead(1, "x", "a")
+
+ABSENCES = {
+    "suspect": [accuse("a", "b")],
+    "failed": [Dead(1, "a", "b")],
+    "recovered": [accuse("a", "b"), alive("a", 2)],
+    "returned": [Dead(1, "a", "b"), alive("a", 2)],
+}
+
+
+def with_accuser(absence, *names, **settings):
+    bench = watching("x", *OTHERS, *names, **settings)
+    bench.receive("b", *ABSENCES[absence])
+    bench.clear()
+    return bench
+
+
+@pytest.mark.parametrize("absence", ABSENCES)
+def test_the_verdict_of_an_accuser_that_was_away_only_starts_a_probe(absence):
+    bench = with_accuser(absence)
+    bench.receive("c", VERDICT)
+    assert bench.state("x") is MemberState.ALIVE
+    assert bench.count("verdict_doubted") == 1
+    bench.wait_for(IndirectPing)
+    nack(bench, last_ping(bench, "x").sequence)
+    bench.wait(ROUND)
+    assert bench.state("x") is MemberState.SUSPECT
+
+
+def test_the_verdict_of_a_reaped_accuser_is_doubted():
+    bench = with_accuser("failed")
+    bench.wait(bench.engine._context.config.reap_time + 1)
+    bench.receive("c", VERDICT)
+    assert bench.state("x") is MemberState.ALIVE
+
+
+@pytest.mark.parametrize("absence", ["recovered", "returned"])
+def test_the_doubt_ends(absence):
+    bench = with_accuser(absence)
+    bench.wait(AWAY_SECONDS + 0.1)
+    bench.receive("a", VERDICT)
+    assert bench.state("x") is MemberState.FAILED
+
+
+def test_a_doubted_verdict_leaves_a_suspicion_to_its_timer():
+    bench = with_accuser("returned")
+    suspect_publicly(bench, "x", "b", "c", "d")
+    bench.receive("a", VERDICT)
+    assert 4 < fails_after(bench) < 5
+
+
+def test_signs_of_a_crash_remove_the_doubt():
+    bench = with_accuser("returned")
+    bench.receive("a", accuse("x", "a", "b", evidence=REFUSED), VERDICT)
+    assert bench.state("x") is MemberState.FAILED
+
+
+def test_the_memberlist_detector_doubts_no_verdict():
+    bench = with_accuser("failed", detector="memberlist", probe_interval=1e6)
+    bench.receive("c", VERDICT)
+    assert bench.state("x") is MemberState.FAILED
+
+
+def test_one_packet_starts_a_bounded_number_of_probes():
+    names = [f"n{number}" for number in range(ANSWERS_MAX + 1)]
+    bench = with_accuser("failed", *names)
+    bench.receive("c", *(Dead(1, name, "a") for name in names))
+    assert bench.count("looks") == ANSWERS_MAX
+
+
+@pytest.mark.parametrize(("silent_rounds", "reported_as"), [(0, Dead), (3, Suspect)])
+def test_a_final_ping_in_isolation_withholds_the_verdict(silent_rounds, reported_as):
+    bench = watching("x", *OTHERS)
+    suspect_publicly(bench, "x", "a", "b", "c")
+    context = bench.engine._context
+    for _ in range(silent_rounds):
+        context.guard.silent(context.now)
+    while suspicion_of(bench, "x").stage is not SuspicionStage.FINAL_PING:
+        bench.wait(0.1)
+    context.guard.heard()
+    fails_after(bench)
+    assert type(bench.engine._components.claims.known.current_claim("x")) is reported_as
+
+
+# -- random histories -------------------------------------------------------------------
+
+
+class Outage(Observer):
+    """A cluster whose first host has been cut off, at the moment when the network heals."""
+
+    def __init__(self, seed, hosts, workers, seconds):
+        names = [f"h{host}w{worker}-{seed}" for host in range(hosts) for worker in range(workers)]
+        self.away = names[:workers]
+        self.healthy = names[workers:]
+        self.failures = []
+        self.simulation = Simulation(seed, latency=(0.0001, 0.001))
+        self.simulation.observe(self)
+        self.simulation.start_converged(names)
+        self.simulation.run(4)
+        outwards = [(far, near) for far in self.away for near in self.healthy]
+        inwards = [(near, far) for far, near in outwards]
+        self.simulation.links.cut(outwards + inwards)
+        self.simulation.run(seconds)
+        self.simulation.links.heal()
+
+    def event(self, process, event):
+        if isinstance(event, MemberFailed):
+            self.failures.append((process.name, event.member.name))
+
+    def assert_harmless(self):
+        assert self.simulation.run_until(self.simulation.agree, 60)
+        self.simulation.run(3)
+        assert not [pair for pair in self.failures if set(pair) <= set(self.healthy)]
+
+
+def random_outage(seed):
+    draw = random.Random(seed)
+    # The far side reaches its verdicts after about five seconds.
+    seconds = draw.triangular(3, 10, 5)
+    return Outage(seed, draw.randint(3, 4), draw.randint(2, 4), seconds)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(12))
+def test_a_returning_host_fails_no_healthy_member(seed):
+    random_outage(seed).assert_harmless()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(12, 24))
+def test_a_real_failure_during_the_healing_is_detected(seed):
+    outage = random_outage(seed)
+    simulation = outage.simulation
+    simulation.run(random.Random(seed).uniform(0, 1))
+    victim = outage.healthy.pop()
+    simulation.crash(victim, host=seed % 2 == 0)
+    expected = {(name, victim) for name in outage.healthy + outage.away}
+    assert simulation.run_until(lambda: expected <= set(outage.failures), 15)
+    outage.assert_harmless()

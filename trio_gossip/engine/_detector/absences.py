@@ -1,0 +1,42 @@
+"""Recent absences: the members whose verdicts may come from the far side of a partition.
+
+The workers of a host that is cut off confirm each other's suspicions, so none of them feels
+isolated. When the network heals, they still gossip that everybody else has failed. But this side
+has missed them for just as long, and so can tell whose verdicts to doubt.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING
+
+from trio_gossip._model.members import MemberState
+from trio_gossip._util.lru import LRUDict
+from trio_gossip.engine._claims.revival import AWAY_SECONDS, BACK_MAX
+
+if TYPE_CHECKING:
+    from trio_gossip.engine._claims.revival import RevivalCheck
+    from trio_gossip.engine._context import Context
+
+
+class RecentAbsences:
+    """The record of which members are out of reach, or were until recently."""
+
+    def __init__(self, context: Context, revival: RevivalCheck) -> None:
+        self._context = context
+        self._revival = revival
+        self._suspected_until: LRUDict[str, float] = LRUDict()
+
+    def on_suspicion_ended(self, name: str) -> None:
+        """Remember a suspect, which may have reached verdicts before anybody declared it failed."""
+        self._suspected_until.put(name, self._context.now, BACK_MAX)
+
+    def was_away(self, name: str) -> bool:
+        """Return whether a member is suspect or failed, or was in the last ``AWAY_SECONDS``."""
+        context = self._context
+        entry = context.table.get(name)
+        known = context.table.tombstone(name, now=context.now) if entry is None else entry.member
+        if known is not None and known.state in (MemberState.SUSPECT, MemberState.FAILED):
+            return True
+        since_suspicion = context.now - self._suspected_until.get(name, -math.inf)
+        return since_suspicion < AWAY_SECONDS or self._revival.has_just_returned(name)
