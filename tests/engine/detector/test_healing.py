@@ -163,3 +163,8 @@ def test_a_real_failure_during_the_healing_is_detected(seed):
     expected = {(name, victim) for name in outage.healthy + outage.away}
     assert simulation.run_until(lambda: expected <= set(outage.failures), 15)
     outage.assert_harmless()
+
+
+@pytest.mark.long
+def test_a_lone_member_that_returns_just_before_its_verdicts_fails_nobody():
+    Outage(seed=1, hosts=8, workers=1, seconds=229.09).assert_harmless()
