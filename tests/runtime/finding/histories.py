@@ -38,7 +38,12 @@ SCENES = (
 WORKERS_MAX = 3
 """Maximum number of workers of one application on one host, except during a reload."""
 
-NO_SEED = ("seeds could be joined", "no other host is known", "has ever been found at")
+NO_SEED = (
+    "seeds could be joined",
+    "no other host is known",
+    "has ever been found at",
+    "lists several hosts but not this one",
+)
 NO_NETWORK = (*NO_SEED, "has responded yet", "declared this member failed", "may be isolated")
 OTHER_KEY = ("not on our keyring", "does not know our key")
 STRANGER = (*OTHER_KEY, "to another one")
