@@ -76,6 +76,7 @@ class Readiness(Feature):
         self._changed = trio.lowlevel.ParkingLot()
         self._has_found_cluster = False
         """Whether the join that holds this member back has reached an established peer."""
+        self._awaits_only_dns = False
         self._established_at: float | None = trio.current_time()
 
     def __contains__(self, hold: Hold) -> bool:
@@ -124,6 +125,17 @@ class Readiness(Feature):
     def is_searching(self) -> bool:
         """Return whether the member has yet to find its cluster, and so to learn what it lacks."""
         return Hold.JOINING in self._holds and not self._has_found_cluster
+
+    @property
+    def is_trying_seeds(self) -> bool:
+        """Return whether the first join is in progress, other than to wait for DNS's cache."""
+        return Hold.JOINING in self._holds and not self._awaits_only_dns
+
+    def set_awaits_only_dns(self, awaits_only_dns: bool) -> None:
+        """Record whether only stale names prolong the first join."""
+        if awaits_only_dns != self._awaits_only_dns:
+            self._awaits_only_dns = awaits_only_dns
+            self._notify()
 
     def record_cluster_found(self) -> None:
         """Record that the member has joined an established peer. That does not make it ready."""

@@ -116,3 +116,44 @@ def test_a_fresh_answer_leads_to_the_cluster_and_no_write_is_lost(cache_seconds,
             assert old.shared.get_json("new") == 2
 
     net.run(main)
+
+
+@pytest.mark.parametrize("call", ["open_member", "flush"])
+def test_expiring_keys_delay_no_worker_and_are_exchanged_before_readiness(call):
+    net = GossipNetwork(1)
+    seconds = {}
+    flushed = trio.Event()
+
+    async def program(name):
+        start = net.now
+        async with open_member(cluster="shop", join=["pods:7946"]) as member:
+            opened = net.now
+            revoked = member.expiring("revoked", ttl=600)
+            revoked.set(name, b"")
+            if name == "second":
+                if call == "flush":
+                    assert await revoked.flush() == ()
+                seconds.update(open_member=opened - start, flush=net.now - opened)
+                flushed.set()
+            await trio.sleep_forever()
+
+    async def main():
+        for host in (OWN, LIVE, *GONE):
+            net.add_host(host)
+        net.set_name("pods", LIVE)
+        async with net.programs(program, "old", host=LIVE):
+            net.set_name("pods", *GONE)
+            async with AsyncExitStack() as stack:
+                workers = []
+                for name in ("first", "second"):
+                    await trio.sleep(3)
+                    programs = net.programs(program, name, host=OWN)
+                    workers += await stack.enter_async_context(programs)
+                await flushed.wait()
+                assert seconds[call] < 0.5
+                net.set_name("pods", LIVE)
+                for worker in workers:
+                    await worker.wait_ready()
+                    assert worker.expiring("revoked", ttl=600).get("old") == b""
+
+    net.run(main)

@@ -13,7 +13,6 @@ from trio_gossip._runtime.expiring.hand_over import DrainExpiring
 from trio_gossip._runtime.expiring.mesh import Mesh
 from trio_gossip._runtime.expiring.skipping import skipped_peers
 from trio_gossip._runtime.observer import observe_flush
-from trio_gossip._runtime.readiness import Hold
 from trio_gossip._runtime.state.watch import StateChange
 from trio_gossip._util.logs import get_logger
 from trio_gossip.services._expiring.channels import MemberReport
@@ -217,7 +216,7 @@ class ExpiringMaps:
         with trio.move_on_at(deadline):
             await self._wait_for_peers(mark)
 
-        if Hold.JOINING in self._readiness:  # there is nobody to name, yet peers may lack them
+        if self._readiness.is_trying_seeds:  # there is nobody to name, yet peers may lack them
             raise PeerUnreachableError("the writes are not confirmed: this member is still joining")
         for sender in senders:
             if MemberReport.FULL in sender.report:
@@ -240,7 +239,7 @@ class ExpiringMaps:
             self._check_lease()
             if self._is_cut_off():
                 raise PeerUnreachableError("the writes are not confirmed: this member is cut off")
-            knows_all_peers = Hold.JOINING not in self._readiness
+            knows_all_peers = not self._readiness.is_trying_seeds
             if knows_all_peers and not self._awaits_a_peer(mark):
                 return
             await host.check_running()

@@ -179,6 +179,7 @@ class Finder(Feature):
         self.finding.begin_join(has_had_peers=self._readiness.has_had_peers)
         if self.finding.stage is StartStage.JOINING:
             self._readiness.set(Hold.JOINING, "this member is joining its cluster")
+        self._readiness.set_awaits_only_dns(self.finding.awaits_only_dns)
         return self._ending_join()
 
     def joined_peer(self) -> None:
@@ -210,6 +211,7 @@ class Finder(Feature):
             yield
         finally:
             self.finding.end_join()
+            self._readiness.set_awaits_only_dns(self.finding.awaits_only_dns)
             self._draining.wake()  # a drain may be waiting for this join
             if not self.finding.joins and not self._host.stopped:
                 await self._end_last_join()
