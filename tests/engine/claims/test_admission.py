@@ -189,6 +189,15 @@ def test_with_a_failing_hook_only_a_known_life_returns(life):
     assert bench.member("a").is_active == bool(life)
 
 
+def test_a_failing_hook_keeps_an_active_member_without_a_life():
+    verdicts = [True]
+    bench = Bench(admit=lambda _: verdicts.pop())
+    bench.receive("a", alive("a", life=0))
+    bench.receive("a", alive("a", 2, life=0))
+    assert bench.count("admit_failed") == 1
+    assert bench.member("a").incarnation == 2
+
+
 def test_multicast_and_broadcast_addresses_are_rejected():
     bench = Bench()
     for number, host in enumerate(("224.0.0.1", "255.255.255.255", "ff02::1")):

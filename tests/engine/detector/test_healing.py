@@ -75,6 +75,12 @@ def test_a_doubted_verdict_leaves_a_suspicion_to_its_timer():
     assert 4 < fails_after(bench) < 5
 
 
+def test_the_verdict_of_an_unknown_accuser_is_taken_over():
+    bench = watching("x", *OTHERS)
+    bench.receive("c", Dead(1, "x", "newcomer"))
+    assert bench.state("x") is MemberState.FAILED
+
+
 def test_signs_of_a_crash_remove_the_doubt():
     bench = with_accuser("returned")
     bench.receive("a", accuse("x", "a", "b", evidence=REFUSED), VERDICT)

@@ -79,3 +79,18 @@ def test_if_nothing_can_be_written_the_retry_reaches_the_target(link, target, mo
     assert keyring.unsaved
     keyring.save_again()
     assert read_keys(target) == [NEW]
+
+
+def test_a_plain_file_gets_no_warning(target):
+    assert rotate(Keyring.load(target, autosave=True)) == ""
+
+
+def test_restoring_the_link_ends_the_warning(link, target):
+    keyring = Keyring.load(link, autosave=True)
+    link.unlink()
+    keyring.install(NEW)
+    assert keyring.link_warning
+    link.unlink()
+    link.symlink_to(target)
+    assert rotate(keyring) == ""
+    assert read_keys(target) == [NEW]
