@@ -101,3 +101,35 @@ def test_loser_waits_while_the_holder_answers_and_then_catches_up():
 
     network = GossipNetwork(0)
     network.run(play, network)
+
+
+@pytest.mark.parametrize("host", ["x", "y"])
+@pytest.mark.parametrize("downtime", [0.1, 3, 30])
+def test_process_that_restarts_after_a_crash_stays_ready(host, downtime):
+    async def play(network):
+        async with (
+            network.transport("a") as seed_transport,
+            open_cluster(Config.lan(name="a", seed=1), seed_transport),
+        ):
+            with trio.CancelScope() as crash:
+                async with (
+                    network.transport("x") as transport,
+                    open_cluster(Config.lan(name="web", seed=2, incarnation=1), transport) as web,
+                ):
+                    await web.join(["a:7946"])
+                    crash.deadline = trio.current_time() + 5
+                    await trio.sleep_forever()
+            await trio.sleep(downtime)
+            async with (
+                network.transport(host) as transport,
+                open_cluster(Config.lan(name="web", seed=3, incarnation=50), transport) as web,
+            ):
+                await web.join(["a:7946"])
+                with trio.fail_after(1):
+                    await web.wait_ready()
+                for _ in range(200):
+                    await trio.sleep(0.1)
+                    assert web.is_ready
+
+    network = GossipNetwork(0)
+    network.run(play, network)
