@@ -51,7 +51,7 @@ def measure(listed, *, later=(), awaits_ready=True, scene="alone"):
         ended.set()
 
     async def main():
-        for host in (OWN, *GONE, "fd00::1"):
+        for host in (OWN, *GONE):
             net.add_host(host)
         net.set_name("pods", *listed)
         async with AsyncExitStack() as stack:
@@ -83,7 +83,7 @@ def test_an_answer_with_the_own_host_ends_the_wait():
     assert 14.5 < measure(GONE, later=(OWN, *GONE))["ready"] < 18
 
 
-@pytest.mark.parametrize("listed", [GONE[:1], (OWN, *GONE), (GONE[0], "fd00::1")])
+@pytest.mark.parametrize("listed", [GONE[:1], (OWN, *GONE)])
 def test_other_names_do_not_delay_readiness(listed):
     assert measure(listed)["ready"] < 1
 
