@@ -1,11 +1,12 @@
 """Two processes with one name: the loser is not ready, and nobody redials in a loop."""
 
+import random
 from contextlib import suppress
 
 import pytest
 import trio
 
-from trio_gossip import Config, JoinError, open_cluster
+from trio_gossip import Config, JoinError, PeerUnreachableError, open_cluster
 from trio_gossip.testing import GossipNetwork
 
 pytestmark = pytest.mark.long
@@ -103,9 +104,9 @@ def test_loser_waits_while_the_holder_answers_and_then_catches_up():
     network.run(play, network)
 
 
-@pytest.mark.parametrize("host", ["x", "y"])
+@pytest.mark.parametrize(("host", "vanishes"), [("x", False), ("y", False), ("y", True)])
 @pytest.mark.parametrize("downtime", [0.1, 3, 30])
-def test_process_that_restarts_after_a_crash_stays_ready(host, downtime):
+def test_process_that_restarts_after_a_crash_stays_ready(host, vanishes, downtime):
     async def play(network):
         async with (
             network.transport("a") as seed_transport,
@@ -117,7 +118,11 @@ def test_process_that_restarts_after_a_crash_stays_ready(host, downtime):
                     open_cluster(Config.lan(name="web", seed=2, incarnation=1), transport) as web,
                 ):
                     await web.join(["a:7946"])
-                    crash.deadline = trio.current_time() + 5
+                    await trio.sleep(5)
+                    if vanishes:
+                        network.add_host("y")
+                        network.partition("x", ["a", "y"])
+                    crash.cancel()
                     await trio.sleep_forever()
             await trio.sleep(downtime)
             async with (
@@ -132,4 +137,98 @@ def test_process_that_restarts_after_a_crash_stays_ready(host, downtime):
                     assert web.is_ready
 
     network = GossipNetwork(0)
+    network.run(play, network)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_readiness_of_twins_at_two_seeds_does_not_flap(seed):
+    async def play(network):
+        async with trio.open_nursery() as nursery:
+            members, _ = await start_twins(network, nursery, "ab")
+            states = []
+            for _ in range(600):
+                await trio.sleep(0.1)
+                state = (members["x"].is_ready, members["y"].is_ready)
+                if states[-1:] != [state]:
+                    states.append(state)
+            assert len(states) == 1, states
+            assert states != [(True, True)]
+            nursery.cancel_scope.cancel()
+
+    network = GossipNetwork(seed)
+    network.run(play, network)
+
+
+def test_loser_cannot_flush():
+    async def play(network):
+        async with trio.open_nursery() as nursery:
+            members, _ = await start_twins(network, nursery, "a")
+            holder = members["a"].member("web").address.host
+            revoked = members["y" if holder == "x" else "x"].expiring("revoked", ttl=3600)
+            revoked.set_json("token", True)
+            with trio.fail_after(1), pytest.raises(PeerUnreachableError):
+                await revoked.flush()
+            nursery.cancel_scope.cancel()
+
+    network = GossipNetwork(0)
+    network.run(play, network)
+
+
+def test_loser_gives_up_its_running_job():
+    running = set()
+
+    async def work(host):
+        running.add(host)
+        try:
+            await trio.sleep_forever()
+        finally:
+            running.remove(host)
+
+    async def play(network):
+        async with trio.open_nursery() as nursery:
+            network.partition("y", ["a", "x"])
+            members, _ = await start_twins(network, nursery, "a")
+            for host in "xy":
+                members[host].add_singleton("job", work, host)
+            await trio.sleep(20)
+            assert running == {"x", "y"}
+
+            network.heal()
+            network.partition("x", "y")  # or the join itself would find the name taken
+            await members["y"].join(["a:7946"])
+            await trio.sleep(40)
+            assert running == {"x"}
+            nursery.cancel_scope.cancel()
+
+    network = GossipNetwork(0)
+    network.run(play, network)
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_surviving_twin_is_ready_and_has_all_keys_after_a_random_history(seed):
+    rng = random.Random(seed)
+
+    async def play(network):
+        async with trio.open_nursery() as nursery:
+            members, scopes = await start_twins(network, nursery, rng.choice(["a", "ab"]))
+            keys = [f"token{number}" for number in range(3)]
+            for key in keys:
+                network.cut(*rng.sample(sorted(members), 2))
+                members["a"].expiring("revoked", ttl=3600).set_json(key, True)
+                await trio.sleep(rng.uniform(0, 8))
+                network.heal()
+
+            gone, survivor = rng.sample("xy", 2)
+            if rng.random() < 0.5:
+                await members[gone].leave()
+            scopes[gone].cancel()
+            await trio.sleep(45)
+            for _ in range(20):
+                await trio.sleep(0.5)
+                assert members[survivor].is_ready
+            revoked = members[survivor].expiring("revoked", ttl=3600)
+            assert all(revoked.get(key) for key in keys)
+            nursery.cancel_scope.cancel()
+
+    network = GossipNetwork(seed)
     network.run(play, network)

@@ -80,16 +80,11 @@ class EngineView:
     @property
     def name_holder(self) -> Address | None:
         """Return the address of the process to which this one has lost its name, or None."""
-        if not self._context.is_duplicate:
-            return None
-        refutation = self._components.refutation
-        holder = refutation.holder
-        # After a move, a peer may find this very process at its previous address.
-        return None if holder is None or refutation.is_mine(holder) else holder
+        return self._components.refutation.holder
 
     @property
     def name_conflict_at(self) -> float:
-        """Return the engine time at which a peer last reported a conflict over the local name."""
+        """Return the engine time at which a peer last reported another holder of the local name."""
         return self._components.refutation.conflict_at
 
     @property

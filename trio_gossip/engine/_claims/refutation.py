@@ -59,7 +59,9 @@ class Refutation:
         self.former: deque[Address] = deque(maxlen=4)
         """The last addresses that this process had before its current one."""
         self.holder: Address | None = None
-        """The address that keeps this member's name, according to the last report of a conflict."""
+        """The address at which a peer has reported this member's name, until that is withdrawn."""
+        self._reporter: str | None = None
+        """The peer that made the last such report."""
         self.conflict_at = -math.inf
         """When that report arrived."""
 
@@ -185,9 +187,29 @@ class Refutation:
         other = message.other if message.holder == mine.address else message.holder
         if other != mine.address:
             context.is_duplicate = message.holder != mine.address
-            self.holder = message.holder
-            self.conflict_at = context.now
+            peer = context.table.name_at(source)
+            # After a move, a peer may find this very process at its previous address.
+            if self.is_mine(message.holder):
+                self.accepted_by(peer)
+            else:
+                self.holder = message.holder
+                self._reporter = peer
+                self.conflict_at = context.now
             self.report(mine, other, message.holder)
+
+    def accepted_by(self, peer: str | None) -> None:
+        """Forget the holder, if ``peer`` is the one that reported it or that one has gone.
+
+        Peers may keep different processes under one name. The reporter's writes then go to the
+        holder, whoever else accepts this process.
+        """
+        if self._reporter is None:
+            return
+        reporter = self._context.table.get(self._reporter)
+        has_gone = reporter is None or not reporter.member.is_active
+        if peer == self._reporter or has_gone:
+            self.holder = None
+            self._reporter = None
 
     def met(self, address: Address) -> None:
         """Report a conflict with a push/pull peer that uses our name, unless the peer is ourselves.

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from trio_gossip.codec.messages import IndirectPing, Ping
     from trio_gossip.engine._anti_entropy.summaries import AntiEntropy
     from trio_gossip.engine._claims.builder import ClaimBuilder
+    from trio_gossip.engine._claims.refutation import Refutation
     from trio_gossip.engine._detector.lifelines import Lifelines
     from trio_gossip.engine._probe import ProbeTable, Way
 
@@ -143,10 +144,12 @@ class PingResponder:
         known: ClaimBuilder,
         anti_entropy: AntiEntropy,
         lifelines: Lifelines,
+        refutation: Refutation,
     ) -> None:
         self._context = probes.context
         self._probes = probes
         self._known = known
+        self._refutation = refutation
         self._lifelines = lifelines
         self._anti_entropy = anti_entropy
         self._relays = Counter["Address | None"]()
@@ -163,6 +166,7 @@ class PingResponder:
             return
         if message.source != context.name:  # a process with the same name speaks for no peer
             context.is_duplicate = False
+            self._refutation.accepted_by(message.source)
         sender = context.table.get(message.source)
         reply_to = message.reply_to
         to = source if reply_to is None or not context.table.knows_address(reply_to) else reply_to
