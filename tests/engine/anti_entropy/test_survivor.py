@@ -59,3 +59,10 @@ def test_the_search_ends_when_there_is_a_peer():
     bench.know("b")
     bench.wait(2.0)
     assert not bench.count("rejoin_tried")
+
+
+def test_the_search_keeps_one_probe_for_each_address(monkeypatch):
+    monkeypatch.setattr(rejoin, "ACK_SECONDS", 5.0)  # several rounds, as with a quick profile
+    bench = survivor("b")
+    bench.wait(10.0)
+    assert bench.engine.statistics().questions == 2

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from trio_gossip._model.addresses import Address
+    from trio_gossip.codec.messages import Claim
     from trio_gossip.engine._anti_entropy.preflight import JoinPreflight
     from trio_gossip.engine._anti_entropy.push_pull import PushPull
     from trio_gossip.engine._anti_entropy.sessions import SyncCallback
@@ -285,10 +286,8 @@ class Rejoin:
             if self.open(address, name):
                 context.counters.increment("rejoin_tried")
             return
-        context.counters.increment("rejoin_tried")
         lost.cancel_probe()
-        lost.probe = SimpleProbe(self._probes, held.name, address, RESERVED)
-        lost.probe.start(partial(self._on_probed, address, lost), ACK_SECONDS, 1, held)
+        self._ping(address, lost, held)
 
     def _search(self) -> None:
         """Run one round of the only survivor's search, or end the search."""
@@ -297,35 +296,33 @@ class Rejoin:
             self._search_at = math.inf
             return
         self._search_at = context.now + context.config.probe_interval
-        names = {
-            address: lost.name
-            for address, lost in self._lost.items()
-            if self._is_lost(address, lost.name)
-        }
+        missing = [
+            address for address, lost in self._lost.items() if self._is_lost(address, lost.name)
+        ]
         # Seeds are drawn separately, so that many failed members do not crowd them out.
-        seeds = [address for address in names if address in self._seeds]
-        others = [address for address in names if address not in self._seeds]
+        seeds = [address for address in missing if address in self._seeds]
+        others = [address for address in missing if address not in self._seeds]
         for group in (seeds, others):
             for address in context.rng.sample(group, min(len(group), SEARCH_FANOUT)):
-                self._look_for(address, names[address])
+                self._look_for(address, self._lost[address])
 
-    def _look_for(self, address: Address, name: str | None) -> None:
+    def _look_for(self, address: Address, lost: _Lost) -> None:
         """Try an address without cancelling an earlier attempt, which may just be slow."""
         context = self._context
-
-        def probed(is_acked: bool) -> None:
-            if is_acked and not context.leaving:
-                self.open(address, name)
-
-        held = None if name is None else self._claim_builder.claim_to_refute(name)
+        held = None if lost.name is None else self._claim_builder.claim_to_refute(lost.name)
         if address in self._seeds and address not in self._dialling:
             context.counters.increment("rejoin_tried")
             self._dial(address, None)
         # On protocols with a preflight, a ping could disturb an unrelated process: see ``_try``.
         elif held is not None and not context.traits.looks_first:
-            context.counters.increment("rejoin_tried")
-            probe = SimpleProbe(self._probes, held.name, address, RESERVED)
-            probe.start(probed, ACK_SECONDS, 1, held)
+            self._ping(address, lost, held)
+
+    def _ping(self, address: Address, lost: _Lost, held: Claim) -> None:
+        """Ping a lost member. A pending probe is reused, so that each address has at most one."""
+        self._context.counters.increment("rejoin_tried")
+        if lost.probe is None:
+            lost.probe = SimpleProbe(self._probes, held.name, address, RESERVED)
+        lost.probe.start(partial(self._on_probed, address, lost), ACK_SECONDS, 1, held)
 
     def _on_probed(self, address: Address, lost: _Lost, is_acked: bool) -> None:
         lost.probe = None
