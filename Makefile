@@ -36,13 +36,14 @@ endif
 SEEDS ?= 1000
 MINUTES ?= 10
 
-.PHONY: help demo test test-long test-all test-pythons test-lowest test-newest test-free-threaded peers windows platforms seeds soak soak-histories mutants guards fuzz fuzz-short lint format cover bench docs clean
+.PHONY: help demo test test-long test-all test-previous test-pythons test-lowest test-newest test-free-threaded peers windows platforms seeds soak soak-histories mutants guards fuzz fuzz-short lint format cover bench docs clean
 
 help:
 	@echo "make demo       run three local agents through a crash, a restart and a leave"
 	@echo "make test       run the quick tests (off Linux, only the portable selection)"
 	@echo "make test-long  run the tests marked long, including real web servers (about 20 minutes)"
 	@echo "make test-all   run the quick and the long tests together"
+	@echo "make test-previous run the previous release's quick tests against this source, and list the failures"
 	@echo "make test-pythons  run the quick tests in each of these three ways (needs micromamba):"
 	@echo "  make test-lowest         with the lowest Python and dependencies that pyproject.toml allows"
 	@echo "  make test-newest         on the newest Python"
@@ -126,6 +127,10 @@ test-long: $(SERVERS_STAMP)
 
 test-all: $(SERVERS_STAMP)
 	$(PYTEST) -m "not slow and not peers" $(HANGS)
+
+# A step of each release, and not of CI, because a correction or a renamed private name fails it.
+test-previous: $(STAMP)
+	$(BIN)/python -m tests.compatibility.previous -n $(TESTERS) --dist worksteal $(QUICK_HANGS)
 
 test-pythons:
 	$(MAKE) --keep-going test-lowest test-newest test-free-threaded
