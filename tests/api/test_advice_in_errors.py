@@ -69,7 +69,7 @@ def test_counts_and_limits_need_not_be_integers_but_must_reach_one(run):
     run(check)
 
 
-def test_async_with_on_a_subscription_asks_for_a_plain_with(run):
+def test_a_subscription_does_not_look_like_an_async_context_manager(run):
     async def check(cluster):
         for subscription in (
             cluster.subscribe("news"),
@@ -77,8 +77,8 @@ def test_async_with_on_a_subscription_asks_for_a_plain_with(run):
             cluster.events(),
             cluster.shared.changes(),
         ):
-            with subscription, pytest.raises(TypeError, match="needs a plain 'with'"):
-                async with subscription:
-                    pass
+            with subscription:
+                assert not hasattr(subscription, "__aenter__")
+                assert not hasattr(subscription, "__aexit__")
 
     run(check)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Generic, NoReturn, Protocol, Self, TypeVar
+from typing import Any, Generic, Protocol, Self, TypeVar
 
 import trio
 
@@ -22,7 +22,11 @@ class _Waiting(Protocol):
 
 
 class Closing(ABC):
-    """An async iterator that is closed at the end of a ``with`` block."""
+    """An async iterator that is closed at the end of a ``with`` block.
+
+    It must have no ``__aenter__``, even for a better error: libraries such as svcs look for that
+    method to choose between ``with`` and ``async with``.
+    """
 
     def __aiter__(self) -> Self:
         return self
@@ -32,14 +36,6 @@ class Closing(ABC):
 
     def __exit__(self, *_: object) -> None:
         self.close()
-
-    if not TYPE_CHECKING:  # so that type checkers reject `async with` before the program runs
-
-        async def __aenter__(self) -> NoReturn:
-            raise TypeError("this iterator needs a plain 'with', not 'async with'")
-
-        async def __aexit__(self, *_: object) -> None:
-            """Do nothing. Without this method, Python would not call ``__aenter__``."""
 
     @abstractmethod
     def close(self) -> None:
