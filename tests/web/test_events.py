@@ -2,6 +2,7 @@
 
 import base64
 import json
+import sys
 import tracemalloc
 
 import pytest
@@ -11,13 +12,21 @@ from tests.web.live_page import ask, browser, shows
 from trio_gossip import Config, ContactLost, Lagged, MessageReceived, serve_cluster
 from trio_gossip.web import serve_page
 from trio_gossip.web._app import Site
-from trio_gossip.web._event_log import EVENTS_KEPT, MESSAGES_KEPT, PAYLOAD_BYTES_KEPT, EventLog
+from trio_gossip.web._event_log import (
+    EVENTS_KEPT,
+    MESSAGES_KEPT,
+    PAYLOAD_BYTES_KEPT,
+    SMALL_PAYLOAD_BYTES,
+    EventLog,
+)
 from trio_gossip.web._event_records import timed_record
 from trio_gossip_transports import MemoryNetwork
 
 __all__ = ["browser"]  # a fixture
 
 HALF = PAYLOAD_BYTES_KEPT // 2
+SMALL = SMALL_PAYLOAD_BYTES
+LARGE = SMALL + 1
 
 
 def records_after(events):
@@ -39,9 +48,11 @@ def peak_bytes():
     ("sizes", "kept"),
     [
         pytest.param([HALF, HALF], [HALF, HALF], id="exactly full"),
-        pytest.param([HALF, HALF, 1], [0, HALF, 1], id="one byte more"),
-        pytest.param([1, 1, 2 * HALF], [0, 0, 2 * HALF], id="one displaces several"),
-        pytest.param([1, 2 * HALF + 1, 1], [1, 0, 1], id="too large to displace any"),
+        pytest.param([HALF, HALF + 1], [0, HALF + 1], id="one byte more"),
+        pytest.param([LARGE, LARGE, 2 * HALF], [0, 0, 2 * HALF], id="one displaces several"),
+        pytest.param([LARGE, 2 * HALF + 1, 1], [LARGE, 0, 1], id="too large to displace any"),
+        pytest.param([SMALL, 2 * HALF, SMALL], [SMALL, 2 * HALF, SMALL], id="small ones are apart"),
+        pytest.param([SMALL] * MESSAGES_KEPT, [SMALL] * MESSAGES_KEPT, id="all are small"),
         pytest.param([0], [0], id="empty"),
     ],
 )
@@ -79,6 +90,17 @@ def test_neither_large_nor_empty_messages_pile_up(peak_bytes, count, size):
     for _ in range(count):
         log.add(MessageReceived("b", b"\xff" * size), 0.0)
     assert peak_bytes() < 2 * PAYLOAD_BYTES_KEPT
+
+
+def test_a_large_payload_is_freed_when_its_message_is_discarded():
+    payload = bytes(LARGE)
+    references = sys.getrefcount(payload)
+    log = EventLog()
+    log.add(MessageReceived("b", payload), 0.0)
+    for _ in range(MESSAGES_KEPT):
+        log.add(MessageReceived("b", b""), 0.0)
+    remaining = sys.getrefcount(payload)
+    assert remaining == references
 
 
 def test_a_payload_that_is_left_out_is_never_encoded(peak_bytes):

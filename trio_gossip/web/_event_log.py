@@ -23,9 +23,12 @@ EVENTS_KEPT: Final = 500
 MESSAGES_KEPT: Final = 500
 """Number of recent messages kept for ``/events``. Older ones are discarded."""
 
+SMALL_PAYLOAD_BYTES: Final = 2 * 1024
+"""Size up to which a payload stays whole for as long as ``/events`` lists its message."""
+
 PAYLOAD_BYTES_KEPT: Final = 256 * 1024
-"""Total size of the newest payloads kept for ``/events``. An older or larger message is listed
-without its payload, and has ``payload_dropped``.
+"""Total size of the newest payloads above ``SMALL_PAYLOAD_BYTES`` kept for ``/events``. A message
+whose payload does not fit is listed without it, and has ``payload_dropped``.
 """
 
 
@@ -45,9 +48,9 @@ class EventLog:
         self._numbers = itertools.count()
         self._others: deque[_Entry] = deque(maxlen=EVENTS_KEPT)
         self._messages: deque[_Entry] = deque()
-        """The messages, all without their payloads."""
+        """The messages. Only the small ones have their payloads here."""
         self._whole: OrderedDict[int, MessageReceived] = OrderedDict()
-        """The newest of them with their payloads, by the number of their entry."""
+        """The newest large messages with their payloads, by the number of their entry."""
         self._payload_bytes = 0
 
     def add(self, event: Event, unix_time: float) -> None:
@@ -59,11 +62,14 @@ class EventLog:
             self._others.append(_Entry(number, unix_time, event))
             return
 
-        self._messages.append(_Entry(number, unix_time, drop_payload(event)))
-        if len(self._messages) > MESSAGES_KEPT:
+        if len(self._messages) >= MESSAGES_KEPT:
             oldest = self._messages.popleft()
             self._discard_payload(oldest.number)
-        self._keep_payload(number, event)
+        if len(event.payload) <= SMALL_PAYLOAD_BYTES:
+            self._messages.append(_Entry(number, unix_time, event))
+        else:
+            self._messages.append(_Entry(number, unix_time, drop_payload(event)))
+            self._keep_payload(number, event)
 
     def records(self, *, has_payloads: bool) -> list[Record]:
         """Return the events as JSON objects, oldest first."""
