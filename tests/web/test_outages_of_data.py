@@ -50,6 +50,22 @@ async def test_topics_fail_until_a_blocked_publisher_is_read_again(gossip_networ
             assert (await get(a, "/data"))["failing_topics"] == 0
 
 
+async def test_a_member_that_has_left_reports_no_failing_topic_until_it_rejoins(gossip_network):
+    async with gossip_network.clusters("a", "b", "c") as (a, _, c):
+        with a.subscribe("news"):
+            await trio.sleep(3)
+            await a.leave()
+            await gossip_network.restart("b", join="c")
+            await trio.sleep(60)
+            assert a._failing_topics() == []
+
+            await a.join([c.local.address])
+            assert a._failing_topics() == []
+            gossip_network.firewall(datagrams=True, target="b")
+            await trio.sleep(120)
+            assert a._failing_topics() == [("news", "unreachable", "b")]
+
+
 @pytest.mark.parametrize("names", ["ab", "abc"])
 @pytest.mark.parametrize("fault", ["crash", "isolate"])
 async def test_a_lost_publisher_makes_no_topic_fail(gossip_network, names, fault):
