@@ -87,6 +87,27 @@ class Pydantic:
         return self._adapter.validator.validate_python(value, from_attributes=True, by_name=True)
 
     def dump(self, value: object) -> bytes:
+        """Write JSON. The error for binary data names the remedy, which pydantic's does not."""
+        try:
+            return self._write(value)
+        except ValueError:
+            if self._has_binary_data(value):
+                raise ValueError(
+                    "bytes that are not UTF-8 need a pydantic model with ser_json_bytes='base64'"
+                    " and val_json_bytes='base64', or a plain name in place of the declaration"
+                ) from None
+            raise
+
+    def _has_binary_data(self, value: object) -> bool:
+        """Return whether a value cannot be written because it has bytes that are not UTF-8."""
+        # `to_json` raises one type for every problem, without a cause. `to_python` keeps the type.
+        try:
+            self._adapter.serializer.to_python(value, mode="json", round_trip=True, warnings=False)
+        except Exception as error:  # a serializer may raise anything
+            return isinstance(error, UnicodeDecodeError)
+        return False
+
+    def _write(self, value: object) -> bytes:
         """Write names, not aliases: a serialization alias would not be read back."""
         write: Callable[..., bytes] = self._adapter.serializer.to_json
         if not self.is_deferred:
