@@ -48,7 +48,7 @@ def story(network):
 
 
 @pytest.mark.parametrize("wire", ["native", "memberlist"])
-async def test_only_the_first_subscription_gets_the_early_messages(gossip_network, wire):
+async def test_each_subscription_at_the_start_gets_the_early_messages(gossip_network, wire):
     async with starting_pair(gossip_network, wire=wire) as (a, b):
         await send(a, b"1", b"2")
         await trio.sleep(STARTUP_SECONDS / 2)
@@ -56,8 +56,43 @@ async def test_only_the_first_subscription_gets_the_early_messages(gossip_networ
             await send(a, b"3")
             await trio.sleep(STARTUP_SECONDS)
             assert await read(first) == [b"1", b"2", b"3"]
-            assert await read(second) == [b"3"]
+            assert await read(second) == [b"1", b"2", b"3"]
     assert b.statistics().messages_unread == 0
+
+
+async def test_the_story_shows_an_early_message_once_for_all_subscriptions(gossip_network):
+    async with starting_pair(gossip_network) as (a, b):
+        await send(a, b"1")
+        with b.events(), b.events():
+            await trio.sleep(2 * STARTUP_SECONDS)
+    assert story(gossip_network)[1:] == ["b MessageReceived sender=a stream b'1'"]
+
+
+@pytest.mark.parametrize("end", ["closed", "abandoned"])
+async def test_no_early_message_follows_the_end_of_a_subscription(gossip_network, end):
+    async with starting_pair(gossip_network) as (a, b):
+        await send(a, b"1")
+        with b.events() as lasting:
+            brief = b.events()
+            if end == "closed":
+                brief.close()
+            else:
+                del brief
+            assert await read(b.events()) == []
+            assert await read(lasting) == [b"1"]
+    assert b.statistics().messages_unread == 0
+
+
+async def test_a_further_subscription_gets_only_early_messages_and_only_in_time(gossip_network):
+    async with starting_pair(gossip_network) as (a, b):
+        await send(a, b"1")
+        with b.events() as first:
+            await send(a, b"2")
+            assert await read(first) == [b"1", b"2"]
+            with b.events() as second:
+                assert await read(second) == [b"1"]
+                await trio.sleep(STARTUP_SECONDS)
+                assert await read(b.events()) == []
 
 
 async def test_early_messages_neither_use_nor_raise_a_small_limit(gossip_network):

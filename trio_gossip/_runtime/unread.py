@@ -1,9 +1,9 @@
 """Messages that arrive while the program has no subscription.
 
 They are dropped and counted, with one exception. Other members learn of this one while it joins,
-before its program can subscribe. So reliable messages are kept for the program's first
-subscription, for as long as early calls are held. Their senders get the acknowledgement at once,
-because a start can outlast their ``stream_timeout``.
+before its program can subscribe. So reliable messages are kept for the subscriptions that the
+program opens at its start, for as long as early calls are held. Their senders get the
+acknowledgement at once, because a start can outlast their ``stream_timeout``.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ if TYPE_CHECKING:
 
 EARLY_MESSAGES_MAX: Final = 1024
 """Maximum number of reliable messages that a starting member keeps for the program's first
-subscription. One more is acknowledged and dropped (``messages_unread``).
+subscriptions. One more is acknowledged and dropped (``messages_unread``).
 """
 
 EARLY_BYTES_MAX: Final = 32 * 1024 * 1024
-"""Maximum bytes of payload that a starting member keeps for the program's first subscription. A
+"""Maximum bytes of payload that a starting member keeps for the program's first subscriptions. A
 reliable message that does not fit is acknowledged and dropped (``messages_unread``).
 """
 
@@ -40,7 +40,7 @@ class Startup(Protocol):
 
 
 class UnreadMessages:
-    """The messages that found no subscription. Each is either handed over once, or counted."""
+    """The messages that found no subscription. Each is either handed over, or counted."""
 
     def __init__(self, host: Host, startup: Startup) -> None:
         self._host = host
@@ -52,7 +52,7 @@ class UnreadMessages:
         """Number of messages that were dropped for lack of a subscription."""
 
     def add(self, message: MessageReceived) -> None:
-        """Keep a message for the program's first subscription, or drop it."""
+        """Keep a message for the program's first subscriptions, or drop it."""
         is_early = self._startup.is_starting and not self._has_subscribed
         if not is_early or message.delivery is not Delivery.STREAM:
             self._drop(message, "the program has no subscription")
@@ -62,13 +62,18 @@ class UnreadMessages:
             self._keep(message)
 
     def hand_over(self) -> list[MessageReceived]:
-        """Return the kept messages, oldest first, and keep no more: the program has subscribed."""
+        """Return the kept messages, oldest first, and add no more: the program has subscribed."""
         self._has_subscribed = True
-        return self._take_kept()
+        return list(self._kept)
 
     def drop_kept(self) -> None:
         """Drop the kept messages, because the startup period or the member has ended."""
-        for message in self._take_kept():
+        kept = self._kept
+        self._kept = []
+        self._kept_bytes = 0
+        if self._has_subscribed:
+            return  # the program has got them
+        for message in kept:
             self._drop(message, "the program has not subscribed in time")
 
     def _fits(self, message: MessageReceived) -> bool:
@@ -87,12 +92,6 @@ class UnreadMessages:
     async def _drop_after_startup(self) -> None:
         await self._startup.wait_started()
         self.drop_kept()
-
-    def _take_kept(self) -> list[MessageReceived]:
-        kept = self._kept
-        self._kept = []
-        self._kept_bytes = 0
-        return kept
 
     def _drop(self, message: MessageReceived, reason: str) -> None:
         self.dropped += 1
