@@ -23,6 +23,7 @@ from trio_gossip import (
     QuestionRefusedError,
     Topic,
     current_job,
+    open_member,
 )
 from trio_gossip.testing import AsyncioNetwork, GossipNetwork, Trace
 from trio_gossip.testing.kit import processes
@@ -544,3 +545,28 @@ async def test_the_report_shows_the_end_of_a_long_story_and_then_the_packets(gos
     assert shown[-3].endswith("the last word")
     assert not any(line.split()[1] in PACKETS for line in shown)
     assert report[4 + STORY_LINES] == "the last 10 non-packet records:"
+
+
+@NETWORKS
+def test_an_unread_message_is_an_event_only_at_members_without_a_program(kind):
+    network = kind()
+
+    async def program(name):
+        async with open_member(name, join=["a"]):
+            await forever()
+
+    async def main():
+        async with (
+            network.clusters("a", "b") as (a, _),
+            open_member("c", join=["a"]),
+            network.programs(program, "d"),
+        ):
+            await network.wait_agreed()
+            for name in "bcd":
+                a.send(name, b"hello")
+            await network.run_for(1)
+
+    network.run(main)
+    lines = list(network.trace.lines())
+    assert {line.split()[2] for line in lines if "MessageReceived" in line} == {"b"}
+    assert {line.split()[2] for line in lines if "drops a message" in line} == set("bcd")

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import trio
 
 from trio_gossip.testing.kit.members import AGREEMENT
+from trio_gossip.testing.kit.receivers import RECEIVERS
 from trio_gossip.testing.kit.tasks import is_cancellation, new_event, time_limit
 
 if TYPE_CHECKING:
@@ -16,6 +17,7 @@ if TYPE_CHECKING:
 
     from trio_gossip._api.cluster import Cluster
     from trio_gossip.testing.kit.asgi import AsgiSite
+    from trio_gossip.testing.kit.story import Story
     from trio_gossip.testing.kit.tasks import Tasks
 
 
@@ -101,15 +103,29 @@ class ProgramRun:
                 step = "completed its lifespan startup"
                 await self.site.wait_started(name)
 
-    async def terminate(self, finish_work: Callable[[], Awaitable[None]]) -> None:
+    async def terminate(
+        self, finish_work: Callable[[], Awaitable[None]], story: Story, *, to_receiver: bool
+    ) -> None:
         """Deliver SIGTERM, and wait for the program to exit.
 
         Args:
             finish_work: Awaited before the program is interrupted. This mimics the handler that
                 ``open_member`` installs if the program has none.
+            story: Is told if a signal receiver is bypassed.
+            to_receiver: Whether an open signal receiver gets the signal.
         """
 
+        def send() -> None:
+            if not self.tasks.is_dead:  # a receiver also returns an unread signal at a kill
+                self.tasks.start(deliver)  # so a paused process gets the signal when it resumes
+
         async def deliver() -> None:
+            if RECEIVERS.is_open(self.tasks):
+                if to_receiver:
+                    RECEIVERS.send(self.tasks, send)
+                    return
+                text = "has its signal receiver bypassed: pass to_receiver=True to terminate()"
+                story.tell("warning", self.tasks.name, text)
             if (handler := self.tasks.signal_handlers.get(signal.SIGTERM)) is None:
                 await finish_work()
                 self._is_interrupted = True
@@ -120,5 +136,5 @@ class ProgramRun:
             except Exception as error:
                 self._report(error)
 
-        self.tasks.start(deliver)  # so a paused process gets the signal when it resumes
+        send()
         await self._ended.wait()

@@ -156,6 +156,11 @@ class TrioTasks(Tasks):
         self._running[scope] = trio.Event()
         return scope.cancel
 
+    @property
+    def scopes(self) -> list[trio.CancelScope]:
+        """Return the scopes that :meth:`kill` cancels."""
+        return list(self._running)
+
     def suspend(self, reason: object) -> None:
         """Stop all tasks until :meth:`resume` is called with ``reason``."""
         super().suspend(reason)
