@@ -130,8 +130,10 @@ async def test_a_start_of_any_length_keeps_its_messages_and_then_drops_them(goss
     assert b.statistics().messages_unread == 2
     assert story(gossip_network) == [
         "b keeps a message from a for its first subscription",
+        "b MessageReceived sender=a stream b'1'",
         "b drops a message from a: the program has not subscribed in time",
         "b drops a message from a: the program has no subscription",
+        "b MessageReceived sender=a stream b'2'",
     ]
 
 

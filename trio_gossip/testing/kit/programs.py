@@ -116,7 +116,7 @@ class ProgramRun:
         """
 
         def send() -> None:
-            if not self.tasks.is_dead:  # a receiver also returns an unread signal at a kill
+            if not self.tasks.is_dead:  # an unread signal may come back after the block has ended
                 self.tasks.start(deliver)  # so a paused process gets the signal when it resumes
 
         async def deliver() -> None:
