@@ -106,16 +106,14 @@ def value_size_of(row: bytes) -> int:
 
 def deadline_of(row: bytes) -> int:
     """Return the wall time in milliseconds at which a row's key expires, or 0 for a deletion."""
-    deadline_ms: int
     _stamp, deadline_ms, _keep_ms, _slot_end, _writer_end, _value_end = HEAD.unpack_from(row)
-    return deadline_ms
+    return int(deadline_ms)
 
 
 def keep_ms_of(row: bytes) -> int:
     """Return the wall time in milliseconds until which a row is kept."""
-    keep_ms: int
     _stamp, _deadline_ms, keep_ms, _slot_end, _writer_end, _value_end = HEAD.unpack_from(row)
-    return keep_ms
+    return int(keep_ms)
 
 
 def writer_of(row: bytes) -> str:

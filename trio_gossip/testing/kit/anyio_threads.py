@@ -20,7 +20,8 @@ def borrower_of(callback: object) -> object | None:
     """Return the borrower whose token, if it has one, is held until a loop callback has run."""
     task = _task_of(callback)
     if task is not None:
-        return _variables_of_call(task).get("borrower", task)
+        borrower: object = _variables_of_call(task).get("borrower", task)
+        return borrower
     if inspect.isfunction(callback) and callback.__qualname__.startswith(_CALL):
         return inspect.getclosurevars(callback).nonlocals.get("borrower")
     return None
