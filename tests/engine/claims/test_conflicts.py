@@ -144,6 +144,7 @@ def test_a_pending_takeover_is_dropped_when_the_member_is_reaped():
     bench.wait(0.0)
     bench.receive("b", Dead(1, "a", "b"))
     bench.wait(29.9)
+    bench.do("handle_timeout")  # `verify` runs outside of a turn, and needs the current time
     takeover = bench.engine._components.takeover
     entry = bench.engine._context.table.get("a")
     from trio_gossip.engine._claims.origin import OWN
