@@ -2,9 +2,12 @@
 
 import asyncio
 import threading
+from contextvars import Context
 
+import anyio.lowlevel
 import anyio.to_thread
 import pytest
+from anyio.to_thread import run_sync
 
 from tests.testing.kit.on_asyncio import on_asyncio
 
@@ -32,7 +35,7 @@ class Route:
 
 
 @pytest.mark.parametrize("serve", [Route.call, Route.stream])
-@pytest.mark.parametrize("steps", range(5))
+@pytest.mark.parametrize("steps", range(7))
 def test_a_pause_at_any_step_of_a_call_takes_no_real_time(gossip_seed, serve, steps):
     @on_asyncio
     async def run(network):
@@ -80,3 +83,105 @@ def test_a_crash_does_not_wait_for_a_thread(gossip_seed, serve):
                 route.release.set()
 
     run(gossip_seed)
+
+
+@on_asyncio
+async def test_a_crash_ends_a_call_with_a_limiter_of_its_own(network):
+    route = Route()
+    limiter = anyio.CapacityLimiter(1)
+    async with network.cluster("a"):
+        async with network._loop.holding_clock():
+            request = network.create_task("a", run_sync(route.block, limiter=limiter))
+            await route.started.wait()
+        try:
+            assert limiter.borrowed_tokens == 1
+            await network.crash("a")
+            assert request.cancelled()
+        finally:
+            route.release.set()
+
+
+@on_asyncio
+async def test_a_queued_call_does_not_start_during_a_pause(network):
+    anyio.to_thread.current_default_thread_limiter().total_tokens = 1
+    route = Route()
+    has_run = threading.Event()
+    async with network.cluster("a"):
+        first = network.create_task("a", route.call())
+        second = network.create_task("a", run_sync(has_run.set))
+        await route.started.wait()
+        with network.pause("a"):
+            route.release.set()
+            await asyncio.sleep(1)
+            assert not has_run.is_set()
+            assert not network._loop._is_pool_working()
+        await asyncio.gather(first, second)
+
+
+@on_asyncio
+async def test_the_clock_waits_for_a_thread_that_posts_to_its_paused_process(network):
+    before, after = Route(), Route()
+    posted = asyncio.Event()
+
+    def post():
+        before.block()
+        before.loop.call_soon_threadsafe(bool)
+        before.loop.call_soon_threadsafe(posted.set, context=Context())  # outside the process
+        return after.block()
+
+    async with network.cluster("a"):
+        request = network.create_task("a", run_sync(post))
+        await before.started.wait()
+        with network.pause("a"):
+            before.release.set()
+            await posted.wait()
+            is_working = network._loop._is_pool_working()
+            after.release.set()
+        assert await request
+        assert is_working
+
+
+@on_asyncio
+async def test_a_cancelled_call_ends_as_on_a_real_loop(network):
+    async def waits_for_its_thread():
+        route = Route()
+        request = asyncio.create_task(route.call())
+        await route.started.wait()
+        request.cancel()
+        for _ in range(10):
+            await asyncio.sleep(0)
+        is_waiting = not request.done()
+        route.release.set()
+        await asyncio.wait([request])
+        assert request.cancelled()
+        return is_waiting
+
+    async with network.cluster("a"):
+        simulated = await network.create_task("a", waits_for_its_thread())
+        anyio.to_thread.current_default_thread_limiter().total_tokens = 1
+        # The other loop must not wait for this loop's only token.
+        real = await run_sync(Context().run, asyncio.run, waits_for_its_thread())
+        assert simulated == real
+
+
+@on_asyncio
+async def test_a_call_passes_arguments_and_errors(network):
+    async with network.cluster("a"):
+        assert await run_sync(int, "ff", 16) == 255
+        with pytest.raises(ValueError, match="invalid literal"):
+            await network.create_task("a", run_sync(int, "ff"))
+
+
+@pytest.mark.skipif(not hasattr(anyio.lowlevel, "EventLoopToken"), reason="needs anyio 4.11")
+def test_anyio_is_restored_after_a_run(gossip_seed):
+    async def method():
+        return anyio.lowlevel.current_token().backend_class.run_sync_in_worker_thread
+
+    @on_asyncio
+    async def run(network):
+        async with network.cluster("a"):
+            pass
+
+    before = asyncio.run(method())
+    run(gossip_seed)
+    assert asyncio.run(method()) == before

@@ -1,66 +1,91 @@
-"""The state of calls in anyio's worker threads, where Starlette runs synchronous functions.
+"""Calls in anyio's worker threads, where Starlette runs synchronous functions.
 
-A call holds a token of anyio's thread limiter. Up to anyio 4.16, its task is the token's borrower,
-and stops waiting when it is cancelled. From 4.17, an anonymous object is the borrower, a callback
-returns the token, and a cancelled task waits for the thread. anyio has no public access to that
-object or to the thread's future, so they are read from the variables of the call.
+The loop stops its clock while a task that is not suspended holds a token of anyio's default thread
+limiter, and a crash cancels that task. Up to anyio 4.16, nothing else is needed. From 4.17, a token
+belongs to no task, and a cancelled task waits for its thread. So the kit wraps the method of
+``anyio.abc.AsyncBackend`` behind ``run_sync``, which works however ``run_sync`` was imported.
 """
 
 from __future__ import annotations
 
 import asyncio
-import gc
-import inspect
-from typing import Any, Final
+import types
+from contextlib import AsyncExitStack, closing
+from contextvars import ContextVar
+from functools import cache, partial
+from importlib.metadata import version
+from typing import TYPE_CHECKING, Any, Final
 
-_CALL: Final = "AsyncIOBackend.run_sync_in_worker_thread"
+from trio_gossip.testing.kit.tasks import CURRENT_PROCESS
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine, Generator
+    from contextlib import ExitStack
+
+CALLING_TASK: Final[ContextVar[object]] = ContextVar("calling_task", default=None)
+"""The task that waits for a thread. The callbacks with which anyio wakes that task inherit it."""
+
+_METHOD: Final = "run_sync_in_worker_thread"
 
 
-def borrower_of(callback: object) -> object | None:
-    """Return the borrower whose token, if it has one, is held until a loop callback has run."""
-    task = _task_of(callback)
-    if task is not None:
-        borrower: object = _variables_of_call(task).get("borrower", task)
-        return borrower
-    if inspect.isfunction(callback) and callback.__qualname__.startswith(_CALL):
-        return inspect.getclosurevars(callback).nonlocals.get("borrower")
-    return None
-
-
-def abandon_thread(callback: object) -> None:
-    """Stop the task that a loop callback continues from waiting for its thread, if it has one."""
-    task = _task_of(callback)
-    if task is None:
+def wrap_thread_calls(cleanup: ExitStack) -> None:
+    """Make the running loop's calls follow pauses and crashes, until ``cleanup`` is closed."""
+    if _anyio_version() < (4, 17):
         return
-    future = _variables_of_call(task).get("future")
-    if future is not None:
-        future.cancel()
+    from anyio import CapacityLimiter
+    from anyio.lowlevel import current_token
+
+    loop = asyncio.get_running_loop()
+    backend = current_token().backend_class
+    default_limiter = backend.current_default_thread_limiter()
+    real_run_sync = getattr(backend, _METHOD)
+
+    async def run_sync(
+        function: Callable[..., object], *args: Any, limiter: object = None, **options: Any
+    ) -> object:
+        if asyncio.get_running_loop() is not loop:
+            return await real_run_sync(function, *args, limiter=limiter, **options)
+        async with AsyncExitStack() as stack:
+            if limiter in (None, default_limiter):
+                await stack.enter_async_context(default_limiter)  # The task holds the token,
+                limiter = CapacityLimiter(1)  # so anyio must not take a second one there.
+            previous = CALLING_TASK.set(asyncio.current_task())
+            stack.callback(CALLING_TASK.reset, previous)
+            call = real_run_sync(partial(_in_thread, function), *args, limiter=limiter, **options)
+            return await _until_killed(call)
+
+    cleanup.callback(setattr, backend, _METHOD, vars(backend)[_METHOD])
+    setattr(backend, _METHOD, staticmethod(run_sync))
 
 
-def _task_of(callback: object) -> Any:
-    """Return the task that a loop callback continues, or None."""
-    owner = getattr(callback, "__self__", None)
-    is_task = asyncio.isfuture(owner) and hasattr(owner, "get_coro")
-    return owner if is_task else None
+@cache
+def _anyio_version() -> tuple[int, int]:
+    major, minor, *_ = version("anyio").split(".")
+    return int(major), int(minor)
 
 
-def _variables_of_call(task: asyncio.Task[Any]) -> dict[str, Any]:
-    """Return the local variables of the call that a task awaits, or none if it awaits no call."""
-    awaited: Any = task.get_coro()
-    while awaited is not None:
-        frame = getattr(awaited, "cr_frame", None)
-        if frame is not None and frame.f_code.co_qualname == _CALL:
-            return dict(frame.f_locals)
-        awaited = _awaited_by(awaited)
-    return {}
+def _in_thread(function: Callable[..., object], *args: object) -> object:
+    """Run a function, whose own callbacks do not mean that its thread has finished."""
+    CALLING_TASK.set(None)
+    return function(*args)
 
 
-def _awaited_by(awaitable: Any) -> Any:
-    """Return the next link in a chain of awaits, or None at its end."""
-    if inspect.iscoroutine(awaitable):
-        return awaitable.cr_await
-    if type(awaitable).__name__ in ("async_generator_asend", "async_generator_athrow"):
-        # These have no attribute for their generator, such as that of a streaming response.
-        generator = gc.get_referents(awaitable)[0]
-        return generator.ag_await
-    return None
+@types.coroutine
+def _until_killed(call: Coroutine[Any, Any, object]) -> Generator[Any, None, object]:
+    """Await a coroutine, but close it when a crash cancels the task, so that it cannot wait on."""
+    process = CURRENT_PROCESS.get()
+    resume = partial(call.send, None)
+    with closing(call):
+        while True:
+            try:
+                awaited = resume()
+            except StopIteration as end:
+                return end.value
+            try:
+                yield awaited
+            except BaseException as error:
+                if process is not None and process.is_dead:
+                    raise
+                resume = partial(call.throw, error)
+            else:
+                resume = partial(call.send, None)
