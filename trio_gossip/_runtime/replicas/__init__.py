@@ -1,0 +1,6 @@
+"""The tasks of ``cluster.replicate``. Its decisions and payloads are in ``services/_replicas/``.
+
+``registry.py`` has a member's replicas by name. Each is a ``replicator.py``, which merges deltas
+and serves the peers. It starts with ``loader.py``, runs with ``repairer.py``, and stops with
+``hand_over.py``. These reach the program through ``program.py``, and others through ``peers.py``.
+"""

@@ -1,0 +1,128 @@
+"""Calling a replica's ``snapshot`` and ``merge`` where the program's state may be touched."""
+
+from __future__ import annotations
+
+import inspect
+from functools import partial
+from typing import TYPE_CHECKING, Protocol, TypeVar
+
+import trio
+
+from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip.engine.outputs import Remark
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Sequence
+
+    from trio_gossip._runtime.host import Host
+
+Result = TypeVar("Result")
+
+
+class Runner(Protocol):
+    """Calls a plain function in the program's event loop, or in a worker thread."""
+
+    def __call__(self, function: Callable[[], Result], /) -> Awaitable[Result]:
+        """Return the function's result, or raise its error."""
+        ...
+
+
+async def run_here(function: Callable[[], Result]) -> Result:
+    """Call a function in the current event loop."""
+    return function()
+
+
+def thread_runner() -> Runner:
+    """Return a runner that calls one function at a time, in a worker thread."""
+    # A function that hangs must not keep the member from stopping.
+    return partial(trio.to_thread.run_sync, abandon_on_cancel=True, limiter=trio.CapacityLimiter(1))
+
+
+class Program:
+    """The program's side of a replica: its two functions, and the log that tells of failures.
+
+    Attributes:
+        name: The replica's name.
+        label: What messages call the replica.
+    """
+
+    def __init__(
+        self,
+        host: Host,
+        name: str,
+        snapshot: Callable[[], object],
+        merge: Callable[[bytes], object],
+        run: Runner,
+    ) -> None:
+        for argument, function in (("snapshot", snapshot), ("merge", merge)):
+            if inspect.iscoroutinefunction(function) or not callable(function):
+                raise TypeError(f"{argument} must be a plain function, not {function!r:.80}")
+        self.name = name
+        self.label = f"replica {name!r}"
+        self._host = host
+        self._snapshot = snapshot
+        self._merge = merge
+        self._run = run
+
+    async def wait_responsive(self) -> None:
+        """Wait until the program could run one of its functions."""
+        await self._run(lambda: None)
+
+    async def snapshot(self) -> bytes:
+        """Return a snapshot, or raise if it could not be sent."""
+        snapshot = await self._run(self._snapshot)
+        if not isinstance(snapshot, bytes):
+            raise TypeError(f"snapshot must return bytes, not {type(snapshot).__name__}")
+        limit = self._host.config.message_bytes_max
+        if len(snapshot) >= limit:  # the verb or status takes one byte
+            raise LocalProtocolError(
+                f"the snapshot of {self.label} has {len(snapshot)} bytes,"
+                f" and must be smaller than message_bytes_max={limit}"
+            )
+        return snapshot
+
+    async def merge_snapshot(self, theirs: bytes) -> tuple[bool, bool]:
+        """Merge a snapshot. Return whether the state has changed, and whether it still differs."""
+
+        def merge() -> tuple[bool, bool]:  # one step, so that no other write counts as a change
+            before = self._snapshot()
+            self._call_merge(theirs)
+            after = self._snapshot()
+            return after != before, after != theirs
+
+        return await self._run(merge)
+
+    async def merge_deltas(self, deltas: Sequence[bytes]) -> None:
+        """Merge deltas in one step, and report those that fail."""
+        errors: list[Exception] = []
+
+        def merge() -> None:
+            for delta in deltas:
+                try:
+                    self._call_merge(delta)
+                except Exception as error:
+                    errors.append(error)
+
+        try:
+            await self._run(merge)
+        except Exception as error:  # the program's loop is closed, or no thread can start
+            errors.append(error)
+        if errors:
+            self._host.bump("replica_delta_failed", len(errors))
+            self.warn("could not merge a delta", error=errors[0])
+
+    def _call_merge(self, data: bytes) -> None:
+        result = self._merge(data)
+        if result is not None and inspect.iscoroutine(result):  # it has merged nothing
+            result.close()
+            raise TypeError("merge must be a plain function, but it returned a coroutine")
+
+    def report_failure(self, what: str, error: Exception) -> None:
+        """Count and log an exchange that has failed."""
+        self._host.bump("replica_exchange_failed")
+        self.warn(what, str(error), error)
+
+    def warn(self, what: str, detail: str = "", error: Exception | None = None) -> None:
+        """Log a warning, at a limited rate for each ``what``."""
+        topic = f"{self.label} {what}"
+        self._host.remark(Remark(topic, f"{topic}: {detail}" if detail else topic), error)

@@ -1,0 +1,271 @@
+"""One replica on one member: its phases, the deltas that it merges and the calls that it serves."""
+
+from __future__ import annotations
+
+import math
+import random
+from enum import Enum, auto
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from trio_gossip._model.errors import CallTimeoutError, ClusterStoppedError
+from trio_gossip._model.events import MemberJoined
+from trio_gossip._model.topics import Gap, TopicMessage
+from trio_gossip._runtime.replicas.hand_over import HandOver
+from trio_gossip._runtime.replicas.loader import Loader
+from trio_gossip._runtime.replicas.repairer import Repairer
+from trio_gossip._runtime.topics.gateway import UNREAD_BYTES_DEFAULT
+from trio_gossip.services._replicas.repairs import Repairs
+from trio_gossip.services._replicas.wire import (
+    Status,
+    Verb,
+    announcement_topic,
+    digest_of,
+    encode,
+    encode_failure,
+    wire_name,
+)
+
+if TYPE_CHECKING:
+    from trio_gossip._model.events import MemberEvent
+    from trio_gossip._runtime.drain import Draining
+    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.readiness import Readiness
+    from trio_gossip._runtime.replicas.peers import Peers
+    from trio_gossip._runtime.replicas.program import Program
+    from trio_gossip._runtime.topics.hub import Hub
+    from trio_gossip._runtime.topics.messages import Messages
+
+_BATCH_DELTAS: Final = 256
+"""Number of waiting deltas that are merged in one step of the program's loop."""
+
+
+class Phase(Enum):
+    """How far a replica has come."""
+
+    STARTING = auto()
+    """It loads, and the call of ``replicate`` waits. Deltas wait in the subscription."""
+    LOADING = auto()
+    """It still loads, but the call has returned, so the program uses the state."""
+    LOADED = auto()
+    ABANDONED = auto()
+    """The call has raised or was cancelled, so the name is free again."""
+
+
+_STATUSES: Final = {
+    Phase.STARTING: Status.LOADING,
+    Phase.LOADING: Status.LOADING,
+    Phase.LOADED: Status.HOLDING,
+    Phase.ABANDONED: Status.ABSENT,
+}
+
+
+class Replicator:
+    """The coordinator of one replica. It runs in the member's thread.
+
+    Attributes:
+        topic: The topic of the deltas.
+        loaded_from: The member whose state has ended the loading, or None.
+    """
+
+    def __init__(
+        self,
+        host: Host,
+        program: Program,
+        peers: Peers,
+        hub: Hub,
+        *,
+        readiness: Readiness,
+        draining: Draining,
+    ) -> None:
+        self.topic = wire_name(program.name)
+        self.phase = Phase.STARTING
+        self.loaded_from: str | None = None
+        self._host = host
+        self._program = program
+        self._peers = peers
+        self._draining = draining
+        rng = random.Random(host.config.seed)
+        self._repairs = Repairs(host.config.push_pull_interval, rng, trio.current_time())
+        self._repairer = Repairer(program, peers, hub, self._repairs)
+        self._loader = Loader(program, peers, readiness)
+        self._started = trio.Event()
+        """Set at the end of the phase ``STARTING``."""
+        self._error: Exception | None = None
+        """The error for the call of ``replicate``."""
+        self._heir_of: str | None = None
+        """The last member that has left its state here at its stop."""
+        self._running = trio.CancelScope()
+        self._run_lock = trio.Lock()
+        """Makes the task of a member that rejoins wait for the one that its drain has cancelled."""
+        self._loading = trio.CancelScope()
+        # Before loading, so that no delta falls between the snapshot and the subscription.
+        self._messages: Messages[TopicMessage | Gap] = hub.subscribe(
+            (self.topic, announcement_topic(program.name)), UNREAD_BYTES_DEFAULT, gaps=True
+        )
+
+    # -- phases -------------------------------------------------------------------------
+
+    @property
+    def is_loaded(self) -> bool:
+        """Return whether this member is a holder. Any thread may ask."""
+        return self.phase is Phase.LOADED
+
+    async def wait_started(self, seconds: float | None, *, is_required: bool) -> None:
+        """Wait for as long as :meth:`.Cluster.replicate` does, and raise its errors."""
+        try:
+            with trio.move_on_after(math.inf if seconds is None else seconds):
+                await self._started.wait()
+            await self._host.check_running()
+            if self._error is not None:
+                raise self._error
+            if self.is_loaded:
+                return
+            late = f"did not load within {seconds:g} s"
+            if is_required:
+                raise CallTimeoutError(f"{self._program.label} {late}: {self._loader.obstacle}")
+            self._program.warn(f"{late}, and goes on loading", self._loader.obstacle)
+            self._enter(Phase.LOADING)
+        finally:
+            self._abandon()
+
+    def _enter(self, phase: Phase) -> None:
+        """Enter a phase in which the program uses the state."""
+        if self.phase is Phase.STARTING:
+            self._host.nursery.start_soon(self._read_topics)
+            # It registers with the drain, which keeps it alive.
+            HandOver(self._program, self._peers, self._draining, lambda: self.is_loaded)
+            self._started.set()
+        self.phase = phase
+
+    def _set_loaded(self, holder: str | None) -> None:
+        if self.phase in (Phase.STARTING, Phase.LOADING) and not self._host.stopped:
+            self.loaded_from = holder  # first, since another thread may be watching the phase
+            self._enter(Phase.LOADED)
+            self._loading.cancel()
+
+    def _abandon(self, error: Exception | None = None) -> None:
+        """Give the replica up, unless it has started."""
+        if self.phase is not Phase.STARTING:
+            return
+        self.phase = Phase.ABANDONED
+        self._error = error
+        self._started.set()
+        self._running.cancel()
+        self._messages.close()
+        if self._heir_of is not None:  # that member has stopped without a warning
+            self._program.warn(f"did not start, so the writes of {self._heir_of} may be lost")
+
+    def _on_error(self, what: str, error: Exception) -> None:
+        """Raise an error from the call of ``replicate``, or report it if that has returned."""
+        if self.phase is Phase.STARTING:
+            self._abandon(error)
+        else:
+            self._program.report_failure(what, error)
+
+    def set_draining(self, is_draining: bool) -> None:
+        """Load and repair, unless the member drains: the drain would wait for those calls."""
+        self._running.cancel()
+        if not is_draining and self.phase is not Phase.ABANDONED:
+            self._running = trio.CancelScope()
+            self._host.nursery.start_soon(self._run, self._running)
+
+    def member_changed(self, event: MemberEvent) -> None:
+        """React to a change of a peer."""
+        if isinstance(event, MemberJoined):
+            self._repairer.greet(event.member.name)
+        elif not event.member.is_active:
+            self._repairs.on_peer_gone(event.member.name, trio.current_time())
+
+    def end(self) -> None:
+        """Wake the call of ``replicate``, because the member has stopped."""
+        self._abandon(ClusterStoppedError())
+
+    # -- tasks --------------------------------------------------------------------------
+
+    async def _run(self, scope: trio.CancelScope) -> None:
+        with scope:
+            async with self._run_lock:
+                await self._repairer.run(await self._load())
+
+    async def _load(self) -> tuple[str, bytes] | None:
+        """Load the state unless a hand-over comes first, and return :attr:`.Loaded.unsent`."""
+        with trio.CancelScope() as self._loading:
+            while not self.is_loaded:
+                try:
+                    loaded = await self._loader.load()
+                except Exception as error:
+                    self._on_error("could not load", error)
+                else:
+                    self._set_loaded(loaded.holder)
+                    return loaded.unsent
+                await trio.sleep(self._repairs.next_pause())
+        return None
+
+    async def _read_topics(self) -> None:
+        local = self._host.config.name
+        async for first in self._messages:
+            others = self._messages._pop_arrived(_BATCH_DELTAS - 1)  # pyright: ignore[reportPrivateUsage] - private to the package
+            deltas: list[bytes] = []
+            for item in (first, *others):
+                if isinstance(item, Gap):
+                    self._repairer.request()
+                elif item.sender == local:
+                    continue
+                elif item.topic == self.topic:
+                    deltas.append(item.payload)
+                else:
+                    self._repairer.on_announcement(item.sender)
+            if deltas:
+                await self._program.merge_deltas(deltas)
+            if others:  # the subscription has counted the whole batch as one read
+                await trio.lowlevel.checkpoint()
+
+    # -- serving ------------------------------------------------------------------------
+
+    async def respond(self, peer: str, verb: Verb, body: bytes) -> bytes:
+        """Serve a peer's request."""
+        try:
+            response = await self._serve(peer, verb, body)
+        except Exception as error:
+            self._on_error("could not serve a peer", error)
+            return encode_failure(error)
+        return response or encode(_STATUSES[self.phase])
+
+    async def _serve(self, peer: str, verb: Verb, body: bytes) -> bytes | None:
+        """Return the response to a request, or None if it is just this member's status."""
+        match verb:
+            case Verb.STATUS:
+                await self._program.wait_responsive()  # a program that hangs must not be chosen
+            case Verb.GREET:
+                if not self._peers.is_active(peer):  # a repair now would leave that peer out
+                    return encode(Status.STRANGER)
+                self._repairer.request()
+            case Verb.PULL:
+                return await self._serve_pull(body)
+            case Verb.COMPARE | Verb.OFFER:
+                if digest_of(await self._program.snapshot()) != body:
+                    return encode(Status.DIFFERS)
+                self._on_received(peer, verb)
+            case Verb.PUSH | Verb.REPAIR | Verb.HAND_OVER:
+                has_changed, _ = await self._program.merge_snapshot(body)
+                # A member that loads passes the change on in its first repair.
+                if has_changed and verb is not Verb.PUSH and self.is_loaded:
+                    self._repairer.announce()
+                self._on_received(peer, verb)
+        return None
+
+    async def _serve_pull(self, digest: bytes) -> bytes:
+        if not self.is_loaded:  # a part of the state must not end the caller's loading
+            return encode(Status.LOADING)
+        self._repairs.on_pulled()
+        ours = await self._program.snapshot()
+        return encode(Status.HOLDING) if digest_of(ours) == digest else encode(Status.DIFFERS, ours)
+
+    def _on_received(self, peer: str, verb: Verb) -> None:
+        """Record that this member has all of a peer's state."""
+        if verb in (Verb.OFFER, Verb.HAND_OVER):
+            self._set_loaded(peer)
+        elif not self.is_loaded:  # only a member that stops turns to one that loads
+            self._heir_of = peer
