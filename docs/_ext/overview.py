@@ -14,7 +14,7 @@ from signatures import async_prefix, short_arguments
 import trio_gossip as api
 
 OMITTED = ("publish", "end", "has_room", "items_set_aside", "restore")
-"""Methods of classes other than ``Cluster`` that only the library or an upgrade calls."""
+"""Methods that only the library or an upgrade calls, except in ``Cluster`` and ``Replica``."""
 
 PAGE = Path(__file__).resolve().parent.parent / "reference/api/index.rst"
 
@@ -24,6 +24,7 @@ VARIANTS = ("_json", "_text")
 PARTS = {
     "Running a member": "open_member start_member is_ready wait_ready",
     "State": "shared state expiring SharedValue ClusterShared ClusterState ExpiringMap",
+    "Replicas": "replicate Replica",
     "Pub/sub": "publish subscribe flush_topics Topic Messages",
     "Presence": "presence ClusterPresence",
     "Jobs": "add_cron add_every add_singleton run_once current_job JobHandle JobRun",
@@ -164,7 +165,7 @@ def _members(owner: type) -> Iterator[tuple[str, object]]:
         if name.endswith(VARIANTS) or (name in ("count", "index") and issubclass(owner, tuple)):
             continue
         is_call = callable(member) or isinstance(member, property | cached_property | classmethod)
-        if is_call and name[0] != "_" and (owner is api.Cluster or name not in OMITTED):
+        if is_call and name[0] != "_" and (owner in (api.Cluster, api.Replica) or name not in OMITTED):
             yield name, member
 
 

@@ -26,11 +26,12 @@ class Loaded:
 
     Attributes:
         holder: The member whose state was merged, or None if nobody had one.
-        unsent: That member and this one's earlier snapshot, if it may add something there.
+        unsent: This member's snapshot from before the merge, if it may add to the holder's state.
+            It is usually far smaller than the merged one.
     """
 
     holder: str | None
-    unsent: tuple[str, bytes] | None = None
+    unsent: bytes | None = None
 
 
 class Loader:
@@ -58,7 +59,8 @@ class Loader:
         self.obstacle = self._readiness.cause or "not every member has responded"
         eager_until = trio.current_time() + _EAGER_SECONDS
         while (loaded := await self._try_holders()) is None:
-            await trio.sleep(STEP_SECONDS if trio.current_time() < eager_until else 1.0)
+            is_eager = trio.current_time() < eager_until
+            await trio.sleep(STEP_SECONDS if is_eager else 1.0)
         return loaded
 
     async def _try_holders(self) -> Loaded | None:
@@ -100,4 +102,4 @@ class Loader:
             return Loaded(holder)
         self.obstacle = "merge has not returned"
         _, still_differs = await self._program.merge_snapshot(theirs)
-        return Loaded(holder, (holder, ours) if still_differs else None)
+        return Loaded(holder, ours if still_differs else None)

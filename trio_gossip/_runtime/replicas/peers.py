@@ -68,6 +68,11 @@ class Peers:
         first = next((name for name in self._ranking() if name in pair), peer)
         return first != peer
 
+    def ranks_first_without(self, peer: str) -> bool:
+        """Return whether this member leads the ranking once a peer has gone."""
+        first = next((name for name in self._ranking() if name != peer), None)
+        return first == self._host.config.name
+
     def is_active(self, peer: str) -> bool:
         """Return whether this member lists a peer as alive or suspect."""
         member = self._host.engine.member(peer)
@@ -93,7 +98,10 @@ class Peers:
         return search
 
     async def status(self, peer: str, verb: Verb = Verb.STATUS) -> Status | NoStatus:
-        """Return whether a peer holds, loads or lacks the replica, or why that is unknown."""
+        """Return whether a peer holds, loads or lacks the replica, or why that is unknown.
+
+        Any other response, such as ``STRANGER``, counts as silence, so that the caller asks again.
+        """
         with trio.move_on_after(STATUS_SECONDS):
             try:
                 status, _ = await self._call(peer, verb, b"")

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import inspect
+import threading
 from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
 import trio
 
 from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._runtime.rpc.foreign import as_exception
 from trio_gossip.engine.outputs import Remark
 
 if TYPE_CHECKING:
@@ -38,6 +40,19 @@ def thread_runner() -> Runner:
     return partial(trio.to_thread.run_sync, abandon_on_cancel=True, limiter=trio.CapacityLimiter(1))
 
 
+def _call(function: Callable[..., object], *args: bytes) -> object:
+    """Call one of the program's functions, and raise only errors that cannot stop the member."""
+    try:
+        return function(*args)
+    except Exception:
+        raise
+    except BaseException as error:  # a panic in a Rust extension, such as pycrdt, is no Exception
+        is_exit = isinstance(error, KeyboardInterrupt | SystemExit)
+        if is_exit and threading.current_thread() is threading.main_thread():
+            raise  # a signal handler may have raised it, to end the program
+        raise as_exception(error) from error
+
+
 class Program:
     """The program's side of a replica: its two functions, and the log that tells of failures.
 
@@ -60,7 +75,7 @@ class Program:
         self.name = name
         self.label = f"replica {name!r}"
         self._host = host
-        self._snapshot = snapshot
+        self._snapshot = partial(_call, snapshot)
         self._merge = merge
         self._run = run
 
@@ -112,8 +127,8 @@ class Program:
             self.warn("could not merge a delta", error=errors[0])
 
     def _call_merge(self, data: bytes) -> None:
-        result = self._merge(data)
-        if result is not None and inspect.iscoroutine(result):  # it has merged nothing
+        result = _call(self._merge, data)
+        if inspect.iscoroutine(result):  # it has merged nothing
             result.close()
             raise TypeError("merge must be a plain function, but it returned a coroutine")
 

@@ -11,10 +11,11 @@ from trio_gossip._model.errors import CallTimeoutError, LocalProtocolError
 from trio_gossip._runtime.replicas.peers import UnreachedError
 from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip.services._replicas.repairs import GATHER_SECONDS
-from trio_gossip.services._replicas.search import NoStatus
+from trio_gossip.services._replicas.search import NoStatus, Search
 from trio_gossip.services._replicas.wire import Verb, announcement_topic
 
 if TYPE_CHECKING:
+    from trio_gossip._runtime.replicas.loader import Loaded
     from trio_gossip._runtime.replicas.peers import Peers
     from trio_gossip._runtime.replicas.program import Program
     from trio_gossip._runtime.topics.hub import Hub
@@ -66,17 +67,13 @@ class Repairer:
                 return
             await trio.sleep(GATHER_SECONDS)
 
-    async def run(self, unsent: tuple[str, bytes] | None) -> None:
-        """Repair until cancelled.
-
-        Args:
-            unsent: The holder from which this member has just loaded, and the snapshot from before
-                that, if it may add something. It is usually far smaller than the merged one.
-        """
-        async with ProtectedNursery() as self._greetings:
+    async def run(self, loaded: Loaded) -> None:
+        """Repair until cancelled."""
+        async with ProtectedNursery() as nursery:
+            self._greetings = nursery
             try:
-                if unsent is not None:
-                    await self._push_initial(*unsent)
+                if loaded.holder is not None and loaded.unsent is not None:
+                    await self._push_initial(loaded.holder, loaded.unsent)
                 # A delta from before the subscription may have reached the holder after our pull.
                 self.request()
                 while True:
@@ -104,14 +101,7 @@ class Repairer:
         repairs = self._repairs
         search = await self._peers.search(exchange.peers, exchange.goal)
         try:
-            if search.found is not None:
-                await self._exchange_in_time(search.found, exchange)
-            elif search.silent:
-                raise UnreachedError(f"no response from {', '.join(search.silent)}")
-            elif exchange.push is None:  # the announcer leaves, and another holder has its state
-                self.request()
-            else:  # a lone holder must learn of too large a state before its successor does
-                await self._program.snapshot()
+            await self._act_on(search, exchange)
         except UnreachedError as error:
             if repairs.on_unreached(trio.current_time()):
                 self._program.report_failure(_FAILED, error)
@@ -120,6 +110,16 @@ class Repairer:
             self._program.report_failure(_FAILED, error)
         else:
             repairs.on_success(exchange, trio.current_time(), has_skipped=bool(search.silent))
+
+    async def _act_on(self, search: Search, exchange: Exchange) -> None:
+        if search.found is not None:
+            await self._exchange_in_time(search.found, exchange)
+        elif search.silent:
+            raise UnreachedError(f"no response from {', '.join(search.silent)}")
+        elif exchange.push is None:  # the announcer leaves, and another holder has its state
+            self.request()
+        else:  # a lone holder must learn of too large a state before its successor does
+            await self._program.snapshot()
 
     async def _exchange_in_time(self, peer: str, exchange: Exchange) -> None:
         seconds = self._repairs.time_limit

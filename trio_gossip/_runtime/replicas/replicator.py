@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from trio_gossip._model.errors import CallTimeoutError, ClusterStoppedError
+from trio_gossip._model.errors import CallTimeoutError
 from trio_gossip._model.events import MemberJoined
 from trio_gossip._model.topics import Gap, TopicMessage
 from trio_gossip._runtime.replicas.hand_over import HandOver
-from trio_gossip._runtime.replicas.loader import Loader
+from trio_gossip._runtime.replicas.loader import Loaded, Loader
 from trio_gossip._runtime.replicas.repairer import Repairer
 from trio_gossip._runtime.topics.gateway import UNREAD_BYTES_DEFAULT
 from trio_gossip.services._replicas.repairs import Repairs
@@ -91,7 +91,7 @@ class Replicator:
         self._repairer = Repairer(program, peers, hub, self._repairs)
         self._loader = Loader(program, peers, readiness)
         self._started = trio.Event()
-        """Set at the end of the phase ``STARTING``."""
+        """Wakes the call of ``replicate``."""
         self._error: Exception | None = None
         """The error for the call of ``replicate``."""
         self._heir_of: str | None = None
@@ -120,35 +120,30 @@ class Replicator:
             await self._host.check_running()
             if self._error is not None:
                 raise self._error
-            if self.is_loaded:
-                return
-            late = f"did not load within {seconds:g} s"
-            if is_required:
-                raise CallTimeoutError(f"{self._program.label} {late}: {self._loader.obstacle}")
-            self._program.warn(f"{late}, and goes on loading", self._loader.obstacle)
-            self._enter(Phase.LOADING)
-        finally:
+            if not self.is_loaded:
+                self._on_timeout(f"did not load within {seconds:g} s", is_required=is_required)
+        except BaseException:  # even if it has just loaded, since the program gets no `Replica`
             self._abandon()
+            raise
+        self._host.nursery.start_soon(self._read_topics)
+        # It registers with the drain, which keeps it alive.
+        HandOver(self._program, self._peers, self._draining, lambda: self.is_loaded)
 
-    def _enter(self, phase: Phase) -> None:
-        """Enter a phase in which the program uses the state."""
-        if self.phase is Phase.STARTING:
-            self._host.nursery.start_soon(self._read_topics)
-            # It registers with the drain, which keeps it alive.
-            HandOver(self._program, self._peers, self._draining, lambda: self.is_loaded)
-            self._started.set()
-        self.phase = phase
+    def _on_timeout(self, what: str, *, is_required: bool) -> None:
+        if is_required:
+            raise CallTimeoutError(f"{self._program.label} {what}: {self._loader.obstacle}")
+        self._program.warn(f"{what}, and goes on loading", self._loader.obstacle)
+        self.phase = Phase.LOADING
 
     def _set_loaded(self, holder: str | None) -> None:
-        if self.phase in (Phase.STARTING, Phase.LOADING) and not self._host.stopped:
+        if self.phase in (Phase.STARTING, Phase.LOADING):
             self.loaded_from = holder  # first, since another thread may be watching the phase
-            self._enter(Phase.LOADED)
+            self.phase = Phase.LOADED
+            self._started.set()
             self._loading.cancel()
 
     def _abandon(self, error: Exception | None = None) -> None:
-        """Give the replica up, unless it has started."""
-        if self.phase is not Phase.STARTING:
-            return
+        """Give the replica up, and have the call of ``replicate`` raise ``error``."""
         self.phase = Phase.ABANDONED
         self._error = error
         self._started.set()
@@ -180,7 +175,7 @@ class Replicator:
 
     def end(self) -> None:
         """Wake the call of ``replicate``, because the member has stopped."""
-        self._abandon(ClusterStoppedError())
+        self._started.set()
 
     # -- tasks --------------------------------------------------------------------------
 
@@ -189,8 +184,8 @@ class Replicator:
             async with self._run_lock:
                 await self._repairer.run(await self._load())
 
-    async def _load(self) -> tuple[str, bytes] | None:
-        """Load the state unless a hand-over comes first, and return :attr:`.Loaded.unsent`."""
+    async def _load(self) -> Loaded:
+        """Load the state, unless this member has it or inherits it meanwhile."""
         with trio.CancelScope() as self._loading:
             while not self.is_loaded:
                 try:
@@ -199,9 +194,9 @@ class Replicator:
                     self._on_error("could not load", error)
                 else:
                     self._set_loaded(loaded.holder)
-                    return loaded.unsent
+                    return loaded
                 await trio.sleep(self._repairs.next_pause())
-        return None
+        return Loaded(self.loaded_from)
 
     async def _read_topics(self) -> None:
         local = self._host.config.name
@@ -245,6 +240,7 @@ class Replicator:
             case Verb.PULL:
                 return await self._serve_pull(body)
             case Verb.COMPARE | Verb.OFFER:
+                self._pass_on(peer)
                 if digest_of(await self._program.snapshot()) != body:
                     return encode(Status.DIFFERS)
                 self._on_received(peer, verb)
@@ -265,7 +261,12 @@ class Replicator:
 
     def _on_received(self, peer: str, verb: Verb) -> None:
         """Record that this member has all of a peer's state."""
+        if not self.is_loaded:  # only a member that stops turns to one that loads
+            self._heir_of = peer
         if verb in (Verb.OFFER, Verb.HAND_OVER):
             self._set_loaded(peer)
-        elif not self.is_loaded:  # only a member that stops turns to one that loads
-            self._heir_of = peer
+
+    def _pass_on(self, leaver: str) -> None:
+        """Bring a leaver's last deltas to the first holder, in case they have only arrived here."""
+        if not self._peers.ranks_first_without(leaver):
+            self._repairer.request()

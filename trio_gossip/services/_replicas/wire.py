@@ -80,7 +80,8 @@ def digest_of(snapshot: bytes) -> bytes:
 
 def encode(kind: Verb | Status, body: bytes = b"") -> bytes:
     """Encode a request or a response."""
-    return kind.value + body
+    first_byte: bytes = kind.value
+    return first_byte + body
 
 
 def encode_failure(error: Exception) -> bytes:
