@@ -333,6 +333,17 @@ async def test_a_gap_causes_a_repair(stage, gossip_network):
         assert b"<" in first.verbs
 
 
+async def test_gaps_cause_one_greeting_to_their_sender(stage, monkeypatch):
+    monkeypatch.setattr("trio_gossip._runtime.replicas.replicator.UNREAD_BYTES_DEFAULT", 1000)
+    async with stage(settled=True) as (_, _, second):
+        second.delays[b"g"] = 2
+        for _ in range(2):
+            for _ in range(100):
+                second.cluster.publish(NAME, bytes(100))
+            await trio.sleep(0.5)
+        assert second.verbs == b"g"
+
+
 async def test_a_greeting_is_repeated_until_the_newcomer_lists_its_sender(stage, gossip_network):
     async with stage(settled=True) as (real, _, _), gossip_network.cluster("d", join="a") as d:
         newcomer = Scripted(d, real)

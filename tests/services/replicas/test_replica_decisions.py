@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from trio_gossip.services._replicas.repairs import UNREACHED_MAX, Exchange, Repairs
-from trio_gossip.services._replicas.search import Goal, NoStatus, Search
+from trio_gossip.services._replicas.search import Goal, NoStatus, Search, waves
 from trio_gossip.services._replicas.wire import Status, Verb
 
 PEERS = ["a", "b", "c"]
@@ -53,6 +53,10 @@ def test_a_peer_that_joins_during_a_search_leaves_a_doubt():
     search.record("a", Status.LOADING)
     assert search.doubt(["a"]) is None
     assert search.doubt(["a", "b"]) == "no response from b"
+
+
+def test_a_search_widens():
+    assert list(waves("abcdefghij")) == ["a", "b", "cd", "efgh", "ij"]
 
 
 def test_one_repair_serves_all_reasons_and_none_delays_it(repairs):

@@ -8,7 +8,7 @@ import trio
 
 from trio_gossip._model.errors import AnswerError, GossipError, QuestionRefusedError
 from trio_gossip._util.nursery import ProtectedNursery
-from trio_gossip.services._replicas.search import Goal, NoStatus, Search
+from trio_gossip.services._replicas.search import Goal, NoStatus, Search, waves
 from trio_gossip.services._replicas.wire import (
     Status,
     Verb,
@@ -30,7 +30,7 @@ STATUS_SECONDS: Final = 3.0
 """Seconds in which a peer has to tell its status. One that starts may hold the call for two."""
 
 STEP_SECONDS: Final = 0.25
-"""Seconds for which a search waits for one peer before it also asks the next."""
+"""Seconds for which a search for a replica waits for a response before it asks more peers."""
 
 
 class UnreachedError(Exception):
@@ -89,11 +89,12 @@ class Peers:
                 nursery.cancel_scope.cancel()
 
         async with ProtectedNursery() as nursery:
-            for peer in peers:
+            for wave in waves(peers):
                 if search.has_candidate:
                     break
                 with trio.CancelScope() as step:
-                    nursery.start_soon(ask, peer, step)
+                    for peer in wave:
+                        nursery.start_soon(ask, peer, step)
                     await trio.sleep(STEP_SECONDS)
         return search
 

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from trio_gossip.services._replicas.repairs import Exchange, Repairs
 
 GREETINGS_MAX: Final = 10
-"""Maximum attempts to tell a member that has joined to repair a replica. After that, it is left to
+"""Maximum attempts to tell another member to repair a replica. After that, it is left to
 the other holders' greetings and to the periodic exchange.
 """
 
@@ -30,7 +30,7 @@ _FAILED: Final = "could not exchange snapshots"
 
 
 class Repairer:
-    """The task that performs the exchanges of a :class:`.Repairs`, and greets members that join."""
+    """The task that performs the exchanges of a :class:`.Repairs`, and sends greetings."""
 
     def __init__(self, program: Program, peers: Peers, hub: Hub, repairs: Repairs) -> None:
         self._program = program
@@ -40,6 +40,7 @@ class Repairer:
         self._sleep = trio.CancelScope()
         self._greetings: ProtectedNursery | None = None
         """Runs the greetings. It is None while the member loads or drains."""
+        self._being_greeted = set[str]()
 
     def request(self) -> None:
         """Have a repair start soon."""
@@ -57,15 +58,20 @@ class Repairer:
             self._hub.publish(announcement_topic(self._program.name), b"")
 
     def greet(self, peer: str) -> None:
-        """Tell a member that has joined to repair. It makes one exchange for all its greetings."""
-        if self._greetings is not None:
+        """Tell a peer to repair. It makes one exchange for all its greetings."""
+        if self._greetings is not None and peer not in self._being_greeted:
+            self._being_greeted.add(peer)
             self._greetings.start_soon(self._greet, peer)
 
     async def _greet(self, peer: str) -> None:
-        for _ in range(GREETINGS_MAX):
-            if await self._peers.status(peer, Verb.GREET) is not NoStatus.SILENT:
-                return
-            await trio.sleep(GATHER_SECONDS)
+        try:
+            for _ in range(GREETINGS_MAX):
+                status = await self._peers.status(peer, Verb.GREET)
+                if status is not NoStatus.SILENT or not self._peers.is_active(peer):
+                    return
+                await trio.sleep(GATHER_SECONDS)
+        finally:
+            self._being_greeted.remove(peer)
 
     async def run(self, loaded: Loaded) -> None:
         """Repair until cancelled."""

@@ -115,13 +115,7 @@ class Replicator:
     async def wait_started(self, seconds: float | None, *, is_required: bool) -> None:
         """Wait for as long as :meth:`.Cluster.replicate` does, and raise its errors."""
         try:
-            with trio.move_on_after(math.inf if seconds is None else seconds):
-                await self._started.wait()
-            await self._host.check_running()
-            if self._error is not None:
-                raise self._error
-            if not self.is_loaded:
-                self._on_timeout(f"did not load within {seconds:g} s", is_required=is_required)
+            await self._wait_loaded(math.inf if seconds is None else seconds, is_required)
         except BaseException:  # even if it has just loaded, since the program gets no `Replica`
             self._abandon()
             raise
@@ -129,7 +123,15 @@ class Replicator:
         # It registers with the drain, which keeps it alive.
         HandOver(self._program, self._peers, self._draining, lambda: self.is_loaded)
 
-    def _on_timeout(self, what: str, *, is_required: bool) -> None:
+    async def _wait_loaded(self, seconds: float, is_required: bool) -> None:
+        with trio.move_on_after(seconds):
+            await self._started.wait()
+        await self._host.check_running()
+        if self._error is not None:
+            raise self._error
+        if self.is_loaded:
+            return
+        what = f"did not load within {seconds:g} s"
         if is_required:
             raise CallTimeoutError(f"{self._program.label} {what}: {self._loader.obstacle}")
         self._program.warn(f"{what}, and goes on loading", self._loader.obstacle)
@@ -206,6 +208,8 @@ class Replicator:
             for item in (first, *others):
                 if isinstance(item, Gap):
                     self._repairer.request()
+                    # After a burst every reader may have this gap, and only the sender can fill it.
+                    self._repairer.greet(item.sender)
                 elif item.sender == local:
                     continue
                 elif item.topic == self.topic:

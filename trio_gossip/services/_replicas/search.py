@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from trio_gossip.services._replicas.wire import Status
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterator, Sequence
 
 
 class Goal(Enum):
@@ -30,6 +30,17 @@ class NoStatus(Enum):
     PENDING = auto()
     SILENT = auto()
     LEAVING = auto()
+
+
+def waves(peers: Sequence[str]) -> Iterator[Sequence[str]]:
+    """Yield the peers to ask together, each time as many as before in total.
+
+    The first peer usually suffices, but a drain has no time to ask a large cluster one by one.
+    """
+    asked = 0
+    while wave := peers[asked : max(1, 2 * asked)]:
+        yield wave
+        asked += len(wave)
 
 
 class Search:

@@ -22,7 +22,7 @@ class Verb(Enum):
 
     STATUS = b"?"
     GREET = b"g"
-    """The caller has seen the receiver join, so the two may have been apart."""
+    """Asks for a repair: the caller has seen the receiver join, or has missed its deltas."""
     PULL = b"<"
     """With a digest. A holder whose own digest differs responds with its snapshot."""
     COMPARE = b"="
