@@ -165,7 +165,11 @@ def _members(owner: type) -> Iterator[tuple[str, object]]:
         if name.endswith(VARIANTS) or (name in ("count", "index") and issubclass(owner, tuple)):
             continue
         is_call = callable(member) or isinstance(member, property | cached_property | classmethod)
-        if is_call and name[0] != "_" and (owner in (api.Cluster, api.Replica) or name not in OMITTED):
+        if (
+            is_call
+            and name[0] != "_"
+            and (owner in (api.Cluster, api.Replica) or name not in OMITTED)
+        ):
             yield name, member
 
 
