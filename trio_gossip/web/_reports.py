@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from trio_gossip._api.expiring import MAPS_MAX
 from trio_gossip._model.members import MemberState
+from trio_gossip.services._rpc.tally import BACKGROUND_PREFIX
 
 if TYPE_CHECKING:
     from trio_gossip._api.cluster import Cluster
@@ -73,8 +74,12 @@ def data_record(cluster: Cluster) -> Record:
     """
     maps, maps_fullness = cluster._expiring_usage()
     listed_maps = _largest_first(maps)[:MAPS_MAX]
-    subscribers = cluster._driver.topics.subscriber_counts()
     failing = {failure.topic: failure for failure in cluster._failing_topics()}
+    subscribers = {
+        topic: count
+        for topic, count in cluster._driver.topics.subscriber_counts().items()
+        if topic in failing or not topic.startswith(BACKGROUND_PREFIX)
+    }
     listed_topics = heapq.nsmallest(
         TOPICS_LISTED,
         subscribers,

@@ -64,6 +64,13 @@ BUILT_IN_PREFIX: Final = "trio-gossip "
 by name.
 """
 
+BACKGROUND_PREFIX: Final = f"{BUILT_IN_PREFIX}replica"
+"""The start of the names of background calls and topics, which are those of replicas.
+
+A healthy cluster refuses, withdraws and loses such calls as a matter of course. So they stay out of
+the totals too, and are no load for ``ask_any``. A replica counts its own failures.
+"""
+
 OUTCOMES: Final[dict[Side, tuple[str, ...]]] = {
     "made": ("answered", "raised", "refused", "lost", "timed_out", "invalid", "withdrawn"),
     "served": ("answered", "raised", "refused", "busy", "full", "invalid", "withdrawn"),

@@ -1,0 +1,100 @@
+"""The calls and topics of replicas leave a healthy cluster green."""
+
+from collections import Counter
+from contextlib import suppress
+
+import pytest
+import trio
+
+from trio_gossip import GossipError
+from trio_gossip.services._topics.outages import FailingTopic
+from trio_gossip.web._reports import data_record
+
+NAME = "trio-gossip replica words"
+
+
+def call_counters(cluster):
+    counters = cluster.statistics().engine.counters
+    return {name for name in counters if name.startswith(("ask_", "asked_"))}
+
+
+async def obey(question):
+    if question.payload == b"raise":
+        raise ValueError
+    if question.payload == b"hang":
+        await trio.sleep_forever()
+
+
+async def try_call(cluster, *arguments, **options):
+    with suppress(GossipError):
+        await cluster.ask(*arguments, **options)
+
+
+@pytest.mark.parametrize("name", [NAME, "trio-gossip other", "replica"])
+async def test_only_the_calls_of_replicas_stay_out_of_the_totals(gossip_network, name):
+    async with gossip_network.clusters("a", "b") as (a, b):
+        no_durations = a.statistics().call_durations
+        await try_call(a, "b", name)
+        b.answers(name)(obey)
+        for payload in (b"", b"raise", b"hang"):
+            await try_call(a, "b", name, payload, timeout=1)
+        with trio.move_on_after(1):
+            await a.ask("b", name, b"hang")
+        served = call_counters(b)
+        gossip_network.partition(["a"], ["b"])
+        await try_call(a, "b", name)
+
+        if name == NAME:
+            assert call_counters(a) == served == set()
+            assert a.statistics().call_durations == no_durations
+        else:
+            outcomes = ("refused", "answered", "raised", "timed_out", "withdrawn", "lost")
+            assert call_counters(a) == {f"ask_{outcome}" for outcome in outcomes}
+            assert served == {"asked_unknown", "asked_answered", "asked_raised", "asked_withdrawn"}
+            assert a.statistics().call_durations != no_durations
+
+
+@pytest.mark.parametrize(("name", "share"), [(NAME, 3), ("trio-gossip other", 0)])
+@pytest.mark.parametrize("payload", [b"", b"hang"])
+async def test_a_replica_takes_no_turn_of_ask_any(gossip_network, name, share, payload):
+    served = Counter()
+    async with (
+        gossip_network.clusters("a", "b", tags={"role": "worker"}) as (a, b),
+        trio.open_nursery() as nursery,
+    ):
+        b.answers(name)(obey)
+        for cluster, label in ((a, b"a"), (b, b"b")):
+
+            @cluster.answers("who")
+            async def who(_, label=label):
+                return label
+
+        for _ in range(6):
+            nursery.start_soon(a.ask, "b", name, payload)
+            await trio.sleep(0.1)
+            served[await a.ask_any("role", "who")] += 1
+        assert [totals.name for totals in a._call_totals()] == ["who", "who"]
+        nursery.cancel_scope.cancel()
+    assert served[b"b"] == share
+
+
+@pytest.mark.parametrize(("name", "is_avoided"), [(NAME, False), ("work", True)])
+async def test_a_dial_that_a_replica_gives_up_is_not_hanging(gossip_network, name, is_avoided):
+    async with gossip_network.clusters("a", "b") as (a, _):
+        gossip_network.partition(["a"], ["b"])
+        await try_call(a, "b", name, timeout=0.1)
+        assert a._driver.rpc_client.is_dial_hanging("b") == is_avoided
+
+
+async def test_the_page_lists_the_topic_of_a_replica_only_while_it_fails(
+    gossip_network, monkeypatch
+):
+    async with gossip_network.clusters("a") as (a,):
+        with a.subscribe(NAME, "news"):
+            record = data_record(a)
+            assert [topic["name"] for topic in record["topics"]] == ["news"]
+            assert record["more_topics"] == 0
+
+            failure = FailingTopic(NAME, "unreachable", "b")
+            monkeypatch.setattr(type(a), "_failing_topics", lambda _: [failure])
+            assert [topic["name"] for topic in data_record(a)["topics"]] == [NAME, "news"]
