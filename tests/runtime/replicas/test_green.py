@@ -1,12 +1,15 @@
 """The calls and topics of replicas leave a healthy cluster green."""
 
+import logging
 from collections import Counter
 from contextlib import suppress
 
 import pytest
 import trio
 
-from trio_gossip import GossipError
+from tests.api.scraping import troubles
+from tests.spans import record_spans
+from trio_gossip import GossipError, open_member
 from trio_gossip.services._topics.outages import FailingTopic
 from trio_gossip.web._reports import data_record
 
@@ -98,3 +101,44 @@ async def test_the_page_lists_the_topic_of_a_replica_only_while_it_fails(
             failure = FailingTopic(NAME, "unreachable", "b")
             monkeypatch.setattr(type(a), "_failing_topics", lambda _: [failure])
             assert [topic["name"] for topic in data_record(a)["topics"]] == [NAME, "news"]
+
+
+@pytest.mark.long
+async def test_joins_and_a_rolling_restart_leave_the_cluster_green(gossip_network, caplog):
+    members = []
+    states = {}
+
+    async def main(name):
+        async with open_member(name, join=["plain"]) as cluster:
+            members.append(cluster)
+            if name == "answering":
+                cluster.answers("work")(obey)
+            elif name != "plain":
+                word = b"%d" % len(members)
+                state = states[name] = {word}
+                replica = await cluster.replicate(
+                    "words",
+                    snapshot=lambda: b" ".join(sorted(state)),
+                    merge=lambda data: state.update(data.split()),
+                )
+                replica.publish(word)
+            await trio.sleep_forever()
+
+    names = ("plain", "answering", "a", "b", "c")
+    with record_spans() as spans:
+        async with gossip_network.programs(main, *names):
+            for name in ("a", "b", "c"):
+                await trio.sleep(5)
+                await gossip_network.terminate(name)
+                await gossip_network.restart(name)
+            await trio.sleep(120)  # several periodic exchanges
+
+            assert [len(state) for state in states.values()] == [6, 6, 6]
+            assert [record for record in caplog.records if record.levelno >= logging.WARNING] == []
+            for cluster in members:
+                assert call_counters(cluster) <= {"asked_leaving"}  # a refused connection
+                assert cluster._call_totals() == []
+            for cluster in map(gossip_network.cluster_of, names):
+                assert not any(troubles(cluster).values())
+                assert data_record(cluster)["topics"] == []
+            assert not spans.get_finished_spans()
