@@ -1,86 +1,50 @@
-"""A grow-only counter, replicated as a memberlist Delegate would do it."""
+"""A grow-only counter. The comments name the parts of memberlist that it replaces."""
 
 import json
-import random
 import sys
 import uuid
-from contextlib import suppress
 
 import trio
 
-from trio_gossip import BroadcastRateError, GossipError, MemberJoined, MessageReceived, open_member
-
-PUSH_PULL_SECONDS = 30
+from trio_gossip import open_member
 
 
 class Counter:
-    def __init__(self, cluster):
-        self.cluster = cluster
-        # Not the member's name: after a restart, its old count would hide the new additions.
+    def __init__(self) -> None:
+        # Not the member's name: after a restart, its old count could hide the new additions.
         self.process = uuid.uuid4().hex
-        self.counts = {self.process: 0}  # LocalState
+        self.counts: dict[str, int] = {}
 
     @property
-    def total(self):
+    def total(self) -> int:
         return sum(self.counts.values())
 
-    def increment(self):
-        self.counts[self.process] += 1
-        update = json.dumps({self.process: self.counts[self.process]})
-        with suppress(BroadcastRateError):  # a later broadcast or push/pull carries the count
-            self.cluster.broadcast(update.encode(), key=b"count")  # QueueBroadcast
+    def increment(self) -> bytes:
+        """Add one, and return the delta."""
+        count = self.counts.get(self.process, 0) + 1
+        self.counts[self.process] = count
+        return json.dumps({self.process: count}).encode()
 
-    def merge(self, counts):  # MergeRemoteState
-        for process, count in counts.items():
+    def snapshot(self) -> bytes:  # LocalState
+        return json.dumps(self.counts, sort_keys=True).encode()
+
+    def merge(self, data: bytes) -> None:  # MergeRemoteState and NotifyMsg
+        for process, count in json.loads(data).items():
             self.counts[process] = max(count, self.counts.get(process, 0))
 
-    async def run(self):
-        @self.cluster.answers_json("push-pull")
-        async def answer(counts):
-            self.merge(counts)
-            return self.counts
 
-        with self.cluster.events() as events:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(self.push_pull_regularly)
-                async for event in events:
-                    if isinstance(event, MessageReceived):  # NotifyMsg
-                        self.merge(json.loads(event.payload))
-                    elif isinstance(event, MemberJoined):  # NotifyJoin
-                        nursery.start_soon(self.push_pull, event.member)
-
-    async def push_pull_regularly(self):
-        name = self.cluster.local.name
-        rng = random.Random(name)  # seeded, so that a test can be replayed
+async def main(name: str, seeds: list[str]) -> None:
+    counter = Counter()
+    async with open_member(name, cluster="counter", join=seeds) as cluster:
+        replica = await cluster.replicate("starts", snapshot=counter.snapshot, merge=counter.merge)
+        replica.publish(counter.increment())  # QueueBroadcast
         while True:
-            peers = [member for member in self.cluster.members() if member.name != name]
-            if peers:
-                await self.push_pull(rng.choice(peers))
-            await trio.sleep(PUSH_PULL_SECONDS)
-
-    async def push_pull(self, peer):
-        try:
-            counts = await self.cluster.ask_json(peer, "push-pull", self.counts, timeout=10)
-        except GossipError:
-            return  # the peer may be starting, busy or gone; a later push/pull makes up for it
-        self.merge(counts)
-
-
-async def main(name, *seeds):
-    async with (
-        open_member(name, cluster="counter", join=seeds) as cluster,
-        trio.open_nursery() as nursery,
-    ):
-        counter = Counter(cluster)
-        nursery.start_soon(counter.run)
-        counter.increment()
-        while True:
-            await trio.sleep(1)
             print("starts:", counter.total)
+            await trio.sleep(1)
 
 
 if __name__ == "__main__":
     try:
-        trio.run(main, *sys.argv[1:])
+        trio.run(main, sys.argv[1], sys.argv[2:])
     except* KeyboardInterrupt:
         pass

@@ -1,5 +1,5 @@
 import trio
-from replicated_counter import PUSH_PULL_SECONDS, Counter
+from replicated_counter import Counter
 
 from trio_gossip import open_member
 
@@ -7,29 +7,41 @@ from trio_gossip import open_member
 class Counters(dict):
     """The counter of each process, by name. Each process counts its own start."""
 
+    def __init__(self):
+        self.replicas = {}
+
     async def main(self, name):
         async with open_member(name, join=["a", "b"]) as cluster:
-            self[name] = Counter(cluster)
-            self[name].increment()
-            await self[name].run()
+            await self.replicate(name, cluster)
+            self.increment(name)
+            await trio.sleep_forever()
+
+    async def replicate(self, name, cluster):
+        self[name] = Counter()
+        self.replicas[name] = await cluster.replicate(
+            "starts", snapshot=self[name].snapshot, merge=self[name].merge
+        )
+
+    def increment(self, name):
+        self.replicas[name].publish(self[name].increment())
 
     async def totals_after(self, seconds):
         await trio.sleep(seconds)
         return {name: counter.total for name, counter in self.items()}
 
 
-async def test_a_broadcast_spreads_an_increment(gossip_network):
+async def test_a_delta_spreads_an_increment(gossip_network):
     counters = Counters()
     async with gossip_network.programs(counters.main, "a", "b"):
         assert await counters.totals_after(5) == {"a": 2, "b": 2}
-        counters["a"].increment()
+        counters.increment("a")
         assert await counters.totals_after(1) == {"a": 3, "b": 3}
 
 
 async def test_a_newcomer_gets_the_earlier_counts(gossip_network):
     counters = Counters()
     async with gossip_network.programs(counters.main, "a", "b"):
-        await trio.sleep(10)  # the broadcasts are over
+        await trio.sleep(10)
         async with gossip_network.programs(counters.main, "c"):
             assert await counters.totals_after(1) == {"a": 3, "b": 3, "c": 3}
 
@@ -47,30 +59,40 @@ async def test_both_sides_of_a_partition_count_and_then_merge(gossip_network):
     async with gossip_network.programs(counters.main, "a", "b", "c") as (_, b, _):
         await trio.sleep(10)
         with gossip_network.partitioned({"a"}, {"b", "c"}):
-            counters["a"].increment()
-            counters["b"].increment()
+            counters.increment("a")
+            counters.increment("b")
             await b.wait_member("a", state="failed")
             assert await counters.totals_after(10) == {"a": 4, "b": 4, "c": 4}
         await gossip_network.wait_agreed()
-        assert await counters.totals_after(1) == {"a": 5, "b": 5, "c": 5}
+        assert await counters.totals_after(5) == {"a": 5, "b": 5, "c": 5}
 
 
-async def test_the_timer_repairs_what_was_never_broadcast(gossip_network):
+async def test_the_timer_repairs_what_was_never_published(gossip_network):
     counters = Counters()
     async with gossip_network.programs(counters.main, "a", "b"):
         await trio.sleep(10)
-        for _ in range(500):  # more than broadcast_burst
-            counters["a"].increment()
-        assert (await counters.totals_after(1))["b"] < 502
-        assert await counters.totals_after(PUSH_PULL_SECONDS) == {"a": 502, "b": 502}
+        counters["a"].increment()
+        assert await counters.totals_after(1) == {"a": 3, "b": 2}
+        assert await counters.totals_after(45) == {"a": 3, "b": 3}
 
 
-async def test_a_newcomer_that_registers_its_handler_late_catches_up(gossip_network):
+async def test_a_newcomer_that_replicates_late_catches_up(gossip_network):
     counters = Counters()
     async with gossip_network.programs(counters.main, "a", "b"):
         await trio.sleep(10)
         async with gossip_network.cluster("c", join="a") as c:
-            await trio.sleep(12)  # the calls of a and b fail
-            counters["c"] = Counter(c)
-            gossip_network.start_soon("c", counters["c"].run)
-            assert await counters.totals_after(1) == {"a": 2, "b": 2, "c": 2}
+            await trio.sleep(12)
+            await counters.replicate("c", c)
+            assert counters["c"].total == 2
+
+
+async def test_a_burst_survives_a_rolling_restart(gossip_network):
+    counters = Counters()
+    async with gossip_network.programs(counters.main, "a", "b"):
+        await trio.sleep(10)
+        for _ in range(500):
+            counters.increment("a")
+        for name in ("a", "b"):
+            await gossip_network.terminate(name)
+            await gossip_network.restart(name)
+        assert await counters.totals_after(5) == {"a": 504, "b": 504}

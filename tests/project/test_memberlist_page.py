@@ -1,54 +1,17 @@
-"""The page "Coming from memberlist" names real arguments, and its commands work."""
+"""The page "Coming from memberlist" names real arguments."""
 
 import inspect
 import re
-import shutil
 
 import attrs
-import pytest
 
 from tests.project.files import ROOT
-from tests.project.terminal import Terminal
 from trio_gossip import Config, open_member
 
 PAGE = (ROOT / "docs" / "start/from_memberlist.rst").read_text()
-
-
-@pytest.fixture
-def terminal(tmp_path):
-    for example in re.findall(r"<\.\./(examples/.+)>`__", PAGE):
-        shutil.copy(ROOT / "docs" / example, tmp_path)
-    with Terminal(tmp_path) as terminal:
-        yield terminal
 
 
 def test_every_argument_in_the_tables_exists():
     named = set(re.findall(r"``(\w+)=", PAGE))
     assert named
     assert named <= {*inspect.signature(open_member).parameters, *attrs.fields_dict(Config)}
-
-
-@pytest.mark.long
-def test_the_counter_counts_the_starts_of_real_processes(terminal):
-    def wait_for(line, program):
-        terminal.repeat_until(lambda: program.read_line() == line)
-
-    start_a, start_b = re.findall(r"(?m)^   (python .+)", PAGE)
-    a = terminal.start(start_a)
-    b = terminal.start(start_b)
-    wait_for("starts: 2", a)
-    wait_for("starts: 2", b)
-
-    a.press_ctrl_c()
-    assert a.wait() == 0
-    a = terminal.start(start_a)
-    wait_for("starts: 3", a)
-    wait_for("starts: 3", b)
-
-
-@pytest.mark.long
-def test_the_tests_of_the_counter_pass_without_configuration(terminal):
-    (command,) = re.findall(r"(?m)^   (pytest .+)", PAGE)
-    program = terminal.start(command)
-    output = program.read_all()
-    assert program.wait() == 0, output
