@@ -138,6 +138,19 @@ def compare(options):
     finish()
 
 
+def run_if_supported(parser, quick, measure):
+    """Add ``--quick``, and call ``measure`` with the options if this machine can create a link."""
+    parser.add_argument("--quick", action="store_true", help="run one very short round")
+    if parser.parse_args().quick:
+        parser.set_defaults(**quick)
+    try:
+        check_link()
+    except NoNamespacesError as error:
+        print(f"{parser.prog} is skipped: {error} (for network namespaces and TUN devices)")
+        return
+    measure(parser.parse_args())
+
+
 def main():
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
@@ -151,15 +164,7 @@ def main():
         ("--outage", 14.0, "seconds of the outage"),
     ):
         parser.add_argument(flag, type=type(default), default=default, help=f"{text} ({default:g})")
-    parser.add_argument("--quick", action="store_true", help="run one very short round")
-    if parser.parse_args().quick:
-        parser.set_defaults(**QUICK)
-    try:
-        check_link()
-    except NoNamespacesError as error:
-        print(f"bench_far.py is skipped: {error} (for network namespaces and TUN devices)")
-        return
-    compare(parser.parse_args())
+    run_if_supported(parser, QUICK, compare)
 
 
 if __name__ == "__main__":

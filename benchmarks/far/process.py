@@ -14,6 +14,7 @@ import struct
 import sys
 import time
 from contextlib import AsyncExitStack, suppress
+from functools import partial
 
 import trio_gossip
 from far.link import CLIENT, SERVER
@@ -29,6 +30,9 @@ REQUEST = struct.Struct("!I")
 SMALL_BYTES = 100
 VALUE_BYTES = 1000
 ITEM_BYTES = 10_000
+
+BURST = 100
+"""Small payloads that are published between two turns of the event loop."""
 
 TRANSFER_SECONDS = 240
 """Timeout that only catches hangs."""
@@ -63,6 +67,29 @@ async def first_success(operation):
             tasks.create_task(attempt())
             await asyncio.sleep(ATTEMPT_INTERVAL)
     return succeeded_at.result()
+
+
+async def publish_small(publish, question):
+    """Pass the requested bytes to ``publish``, in small payloads."""
+    (size,) = REQUEST.unpack(question.payload)
+    for number in range(size // SMALL_BYTES):
+        publish(bytes(SMALL_BYTES))
+        if number % BURST == 0:
+            await asyncio.sleep(0)
+    return b""
+
+
+class LongestValue:
+    """A replicated state in which the longest value wins."""
+
+    def __init__(self, value):
+        self._value = value
+
+    def snapshot(self):
+        return self._value
+
+    def merge(self, data):
+        self._value = max(self._value, data, key=len)
 
 
 class Contender:
@@ -183,6 +210,8 @@ class Ours(Contender):
         self._logins = None
         self._messages = None
         self._events = None
+        self._missing_bytes = 0
+        self._has_all_deltas = asyncio.Event()
 
     async def _open(self, name, host, seeds):
         member = trio_gossip.open_member(name, f"{host}:7946", join=seeds, **self._settings)
@@ -239,10 +268,55 @@ class Ours(Contender):
 
     async def topic(self, size):
         await self._cluster.ask("server", "publish", REQUEST.pack(size), timeout=TRANSFER_SECONDS)
+        return await self._read_topic(size)
+
+    async def _read_topic(self, size):
         received = 0
         while received < size:
             message = await anext(self._messages)
             received += len(message.payload)
+        return received
+
+    async def hold_replica(self, size):
+        """Replicate a state that starts with ``size`` random bytes, and return its loaded size."""
+        state = LongestValue(os.urandom(size))
+        await self._cluster.replicate(
+            "value", snapshot=state.snapshot, merge=state.merge, timeout=TRANSFER_SECONDS
+        )
+        return len(state.snapshot())
+
+    async def load_replica(self, size):
+        return await self.hold_replica(0)
+
+    async def replicate_deltas(self):
+        """Open a replica whose snapshot is empty, so that no repair can stand in for a delta."""
+        cluster = self._cluster
+        replica = await cluster.replicate("deltas", snapshot=lambda: b"", merge=self._count_delta)
+
+        @cluster.answers("deltas")
+        async def deltas(question):
+            return await publish_small(replica.publish, question)
+
+        @cluster.answers("messages")
+        async def messages(question):
+            return await publish_small(partial(cluster.publish, "news"), question)
+
+    def _count_delta(self, delta):
+        self._missing_bytes -= len(delta)
+        if self._missing_bytes == 0:
+            self._has_all_deltas.set()
+
+    async def receive_deltas(self, size):
+        self._missing_bytes = size
+        self._has_all_deltas.clear()
+        await self._cluster.ask("server", "deltas", REQUEST.pack(size))
+        await self._has_all_deltas.wait()
+        return size - self._missing_bytes
+
+    async def receive_messages(self, size):
+        # Read while the server publishes, as a replica does.
+        publishing = self._cluster.ask("server", "messages", REQUEST.pack(size))
+        _, received = await asyncio.gather(publishing, self._read_topic(size))
         return received
 
     async def start_publishing(self):
