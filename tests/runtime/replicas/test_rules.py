@@ -7,6 +7,7 @@ from functools import partial
 import pytest
 import trio
 
+from tests.slow_lines import slow_lines
 from trio_gossip import AnswerError, CallTimeoutError, LocalProtocolError
 
 NAME = "trio-gossip replica words"
@@ -143,6 +144,17 @@ async def test_the_call_raises_only_if_no_holder_can_make_a_snapshot(stage):
         second.responses.clear()
         await real.start()
         assert real.replica.loaded_from == second.name
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("stalls", [False, True])
+async def test_loading_gives_up_a_stalled_holder_but_not_a_slow_one(stage, monkeypatch, stalls):
+    slow_lines(monkeypatch, mbit=0.1)
+    async with stage() as (real, first, second):
+        first.responses[b"<"] = b"d" + bytes(200_000)
+        first.delays[b"<"] = 100 if stalls else 0
+        await real.start()
+        assert real.replica.loaded_from == (second.name if stalls else first.name)
 
 
 async def test_mistakes_raise_on_a_lone_member(gossip_network):

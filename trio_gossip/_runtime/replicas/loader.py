@@ -8,13 +8,18 @@ import attrs
 import trio
 
 from trio_gossip._model.errors import AnswerError
+from trio_gossip._runtime.exceptions import raise_unwrapped
 from trio_gossip._runtime.replicas.peers import STEP_SECONDS, UnreachedError
+from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip.services._replicas.search import Goal
 
 if TYPE_CHECKING:
     from trio_gossip._runtime.readiness import Readiness
     from trio_gossip._runtime.replicas.peers import Peers
     from trio_gossip._runtime.replicas.program import Program
+
+STALL_SECONDS: Final = 10.0
+"""Seconds without a byte from a holder after which a replica loads from another that responds."""
 
 _EAGER_SECONDS: Final = 10.0
 """Seconds after which a member that still cannot load searches only once a second."""
@@ -78,7 +83,7 @@ class Loader:
             self.obstacle = f"the snapshot of {holder} has not arrived"
             ours = await self._program.snapshot()
             try:
-                theirs = await self._peers.pull(holder, ours)
+                theirs = await self._pull(holder, ours, tried)
             except UnreachedError as error:
                 doubt = str(error)
             except AnswerError as error:
@@ -93,6 +98,28 @@ class Loader:
         if failure is not None:
             raise failure
         return Loaded(None)
+
+    async def _pull(self, holder: str, ours: bytes, tried: set[str]) -> bytes | None:
+        """Pull a snapshot, however slowly it arrives, unless it stalls and there is a choice."""
+        try:
+            async with ProtectedNursery() as nursery:
+                nursery.start_soon(self._cancel_if_stalled, nursery.cancel_scope, holder, tried)
+                theirs = await self._peers.pull(holder, ours)
+                nursery.cancel_scope.cancel()
+                return theirs
+        except BaseExceptionGroup as group:
+            raise_unwrapped(group)
+        raise UnreachedError(f"{holder} has stopped responding")
+
+    async def _cancel_if_stalled(
+        self, pull: trio.CancelScope, holder: str, tried: set[str]
+    ) -> None:
+        # The last holder is never given up, so a state whose snapshots are all slow still loads.
+        while not pull.cancel_called:
+            await self._peers.wait_stalled(holder, STALL_SECONDS)
+            search = await self._peers.search(self._untried(tried), Goal.ANY_HOLDER)
+            if search.found is not None:
+                pull.cancel()
 
     def _untried(self, tried: set[str]) -> list[str]:
         return [peer for peer in self._peers.ranked() if peer not in tried]

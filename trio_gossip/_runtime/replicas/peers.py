@@ -114,6 +114,14 @@ class Peers:
                 return status
         return NoStatus.SILENT
 
+    async def wait_stalled(self, peer: str, seconds: float) -> None:
+        """Wait until no byte of a response has come from a peer for some time."""
+        while True:
+            reads = self._client.reads_from(peer)
+            await trio.sleep(seconds)
+            if reads == self._client.reads_from(peer):
+                return
+
     async def pull(self, peer: str, ours: bytes) -> bytes | None:
         """Return a holder's snapshot, or None if it equals ours."""
         status, theirs = await self._call(peer, Verb.PULL, digest_of(ours))
