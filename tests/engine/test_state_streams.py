@@ -9,17 +9,22 @@ from trio_gossip.codec._services import STATE_SERVICE
 from trio_gossip.codec.messages import Refusal, ServiceAnswer, ServiceRequest
 from trio_gossip.engine import CloseExchange
 from trio_gossip.engine._streams.exchanges import LIFETIME_FACTOR
+from trio_gossip.services._state.service import State
 
 TIMEOUT = 10
 LIFETIME = LIFETIME_FACTOR * TIMEOUT
 REQUEST = ("a", "me", STATE_SERVICE, b"hi")
 
 
+class StateEcho(Echo):
+    _reuses_streams = State._reuses_streams
+
+
 class Member(ServiceBench):
     """A member with two peers, and an echo in place of the state service."""
 
-    def __init__(self):
-        self.services = {code: Echo(code) for code in (STATE_SERVICE, ECHO)}
+    def __init__(self, state_class=StateEcho):
+        self.services = {STATE_SERVICE: state_class(STATE_SERVICE), ECHO: Echo(ECHO)}
         super().__init__(services=list(self.services.values()))
         self.know("b")
         self.answer("a", "b")
@@ -92,6 +97,14 @@ def test_a_request_on_a_reused_stream_that_closes_is_repeated_once(failure):
     assert member.count(f"dial_{failure}") == 0
     member.do("exchange_failed", stream, failure)
     assert member.has_failed
+
+
+def test_a_programs_own_service_may_have_the_code_of_the_state():
+    member = Member(state_class=Echo)
+    assert member.payloads(member.ask_twice()) == [b"first"]
+    member.do("exchange_failed", member.open_last(), DialFailure.ENDED)
+    assert member.has_failed
+    assert member.is_closed(member.receive_request(*REQUEST))
 
 
 def test_a_request_is_not_repeated_after_silence():

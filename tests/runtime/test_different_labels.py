@@ -25,3 +25,18 @@ def test_the_error_names_the_labels(wire, has_keys, ours, theirs):
                 await joiner.join([str(seed.local.address)])
 
     network.run(main)
+
+
+def test_a_wrong_key_in_memberlists_format_counts_as_a_reset():
+    """A failed handshake would hold the readiness of a native member that uses this format."""
+    network = GossipNetwork(1)
+
+    async def main():
+        async with (
+            network.cluster("a", wire="memberlist", keyring=Keyring([Key.generate()])) as seed,
+            network.cluster("b", wire="memberlist", keyring=Keyring([Key.generate()])) as joiner,
+        ):
+            with pytest.raises(JoinError, match=r"reset \(.* not on our keyring"):
+                await joiner.join([str(seed.local.address)])
+
+    network.run(main)

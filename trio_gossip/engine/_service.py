@@ -172,6 +172,8 @@ class Service(ABC):
 
     code: int
     capability: int = 0
+    _reuses_streams: bool = False
+    """True only for the state service. Its code cannot tell, since a program's may be the same."""
 
     @abstractmethod
     def attach(self, host: Host) -> None:

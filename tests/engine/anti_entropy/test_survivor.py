@@ -16,9 +16,9 @@ def _without_backoff_attempts(monkeypatch):
     monkeypatch.setattr(rejoin, "BACKOFF_FACTOR", 1e6)
 
 
-def survivor(*others):
+def survivor(*others, **settings):
     """Return a bench whose seed "a" has failed, and then all its other peers."""
-    bench = Bench(push_pull_interval=NEVER, rejoin_interval=NEVER, probe_interval=1.0)
+    bench = Bench(push_pull_interval=NEVER, rejoin_interval=NEVER, probe_interval=1.0, **settings)
     bench.know("a", *others)
     bench.do("remember_seeds", [address_of("a")])
     names = ["a", *others]
@@ -52,6 +52,14 @@ def test_the_search_ends_in_time():
     bench = survivor()
     bench.wait(2 * rejoin.SEARCH_SECONDS)
     assert bench.count("rejoin_tried") == pytest.approx(rejoin.SEARCH_SECONDS, abs=1)
+
+
+def test_only_seeds_are_searched_for_beyond_rejoin_memory():
+    bench = survivor("b", rejoin_memory=2.5)
+    bench.wait(2.0)
+    assert bench.count("rejoin_tried") == 2 + 2
+    bench.wait(5.0)
+    assert bench.count("rejoin_tried") == 7 + 2
 
 
 def test_the_search_ends_when_there_is_a_peer():

@@ -216,12 +216,10 @@ class Rejoin:
     def tick(self) -> None:
         """Handle the timer: make the attempts that are due."""
         context = self._context
-        oldest = context.now - context.config.rejoin_memory
         for address, lost in list(self._lost.items()):
             if lost.at > context.now:
                 continue
-            is_old = address not in self._seeds and lost.since < oldest
-            if is_old or not self._is_lost(address, lost.name):
+            if not self._is_wanted(address, lost):
                 self.forget(address)
                 continue
             self._try(address, lost)
@@ -289,6 +287,13 @@ class Rejoin:
         lost.cancel_probe()
         self._ping(address, lost, held)
 
+    def _is_wanted(self, address: Address, lost: _Lost) -> bool:
+        """Return whether an address is still lost, and is a seed or within ``rejoin_memory``."""
+        context = self._context
+        oldest = context.now - context.config.rejoin_memory
+        is_old = address not in self._seeds and lost.since < oldest
+        return not is_old and self._is_lost(address, lost.name)
+
     def _search(self) -> None:
         """Run one round of the only survivor's search, or end the search."""
         context = self._context
@@ -297,7 +302,7 @@ class Rejoin:
             return
         self._search_at = context.now + context.config.probe_interval
         missing = [
-            address for address, lost in self._lost.items() if self._is_lost(address, lost.name)
+            address for address, lost in self._lost.items() if self._is_wanted(address, lost)
         ]
         # Seeds are drawn separately, so that many failed members do not crowd them out.
         seeds = [address for address in missing if address in self._seeds]

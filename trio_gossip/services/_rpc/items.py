@@ -192,9 +192,9 @@ class Inlet(_End):
         self.received = 0
         self._read = 0
         self._reported = 0
+        """The total that the sender was last told has been read. Its window starts there."""
         self._has_delivered = False
         """Whether the reader has got items with its last report, or since."""
-        """The total that the sender was last told has been read. Its window starts there."""
         self._report: Callable[[int], None] = lambda _: None
         self._partial = bytearray()
         """The bytes that have been taken, but do not make up a whole item yet."""
