@@ -123,8 +123,8 @@ class Readiness(Feature):
 
     @property
     def is_searching(self) -> bool:
-        """Return whether the member has yet to find its cluster, and so to learn what it lacks."""
-        return Hold.JOINING in self._holds and not self._has_found_cluster
+        """Return whether the member still tries seeds to find its cluster and what it lacks."""
+        return self.is_trying_seeds and not self._has_found_cluster
 
     @property
     def is_trying_seeds(self) -> bool:

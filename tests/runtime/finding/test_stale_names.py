@@ -74,6 +74,42 @@ def test_a_stale_name_delays_no_call(call, scene):
     assert measure(GONE, awaits_ready=False, scene=scene)[call] <= usual[call] + 0.1
 
 
+@pytest.mark.parametrize("call", ["ask_any", "ask_owner"])
+@pytest.mark.parametrize("names", [["first"], ["first", "second"]])
+@pytest.mark.parametrize("are_seeds_silent", [False, True])
+def test_founders_serve_calls_while_they_wait(call, names, are_seeds_silent):
+    net = GossipNetwork(1)
+
+    async def program(_name):
+        async with open_member(cluster="shop", join=["pods:7946"]) as member:
+            member.shared.set("greeting", b"hi")
+            member.expiring("revoked", ttl=600).set("token", b"")
+
+            @member.answers("greet")
+            async def greet(_question):
+                return b"hi"
+
+            await trio.sleep_forever()
+
+    async def main():
+        for host in (OWN, *GONE):
+            net.add_host(host)
+        if are_seeds_silent:
+            for host in GONE:
+                net.isolate(host)
+        net.set_name("pods", *GONE)
+        async with net.programs(program, *names, host=OWN) as workers:
+            await trio.sleep(15)
+            for worker in workers:
+                if call == "ask_any":
+                    await worker.ask_any(None, "greet", b"", timeout=0.1)
+                else:
+                    await worker.ask_owner("key", "greet", b"", timeout=0.1)
+                assert not worker.is_ready
+
+    net.run(main)
+
+
 def test_readiness_waits_once_and_the_log_says_why(caplog):
     assert 29 < measure(GONE)["ready"] < 31
     assert caplog.text.count("may be out of date") == 1
