@@ -140,3 +140,19 @@ async def test_a_plain_handler_is_neither_called_nor_left_behind(gossip_network)
 
     async with gossip_network.programs(main, "a"):
         await gossip_network.terminate("a", to_receiver=True)
+
+
+@pytest.mark.parametrize("function", ["signal", "raise_signal"])
+async def test_a_mock_that_outlasts_its_block_does_not_break_the_next(
+    gossip_network, monkeypatch, function
+):
+    async def main(name):
+        async with open_member(name):
+            await trio.sleep_forever()
+
+    async with gossip_network.programs(main, "a"):
+        monkeypatch.setattr(signal, function, lambda *_: None)
+    monkeypatch.undo()
+
+    async with gossip_network.programs(main, "b"):
+        signal.signal(signal.SIGTERM, signal.getsignal(signal.SIGTERM))

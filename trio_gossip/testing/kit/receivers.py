@@ -37,8 +37,11 @@ class _Receivers:
         """Note the handlers that processes install in a block. Blocks may end in any order."""
         module = cast("Any", signal)
         if self._open_blocks == 0:
-            self._real_install = module.signal
-            self._real_raise = module.raise_signal
+            # A test's mock that has outlasted a block puts a wrapper back, which would call itself.
+            if module.signal != self._install:
+                self._real_install = module.signal
+            if module.raise_signal != self._raise:
+                self._real_raise = module.raise_signal
             module.signal = self._install
             module.raise_signal = self._raise
         self._open_blocks += 1
