@@ -1,10 +1,11 @@
 r"""Measure failure detection: its latency, false positives and idle cost.
 
 Each member is a separate process, and each name in --profile is a separate
-cluster: a profile of this library, "memberlist" for this engine with
-memberlist's rules, or "go" for hashicorp/memberlist itself (peers/memberlist,
-built on demand). All clusters run at the same time and get the same faults at
-the same time, so all figures of a table come from one machine under one load.
+cluster: a profile of this library, "rounds" for lan with eager_copies=0,
+"memberlist" for this engine with memberlist's rules, or "go" for
+hashicorp/memberlist itself (peers/memberlist, built on demand). All clusters
+run at the same time and get the same faults at the same time, so all figures
+of a table come from one machine under one load.
 "go" needs the Debian packages golang-go and
 golang-github-hashicorp-memberlist-dev; without them, the script reports that
 it is skipped.
@@ -64,7 +65,10 @@ The whole job (--compare CASE ...; a quarter of an hour for all cases):
     second in all, for 10 s. Deliveries and the CPU time of all members count
     for half as long again, and include idling. The contenders take turns.
     memberlist does not relay messages, so its program puts each new one into
-    a TransmitLimitedQueue.
+    a TransmitLimitedQueue. "until all have one" runs from the command to the
+    sender until the last delivery. It is a run's median over the broadcasts
+    that reached every member. --profile lan,rounds,go shows what eager gossip
+    costs and gains.
 
   two-cut-off and split need root and nftables. Their runs are simultaneous,
   each on its own network.

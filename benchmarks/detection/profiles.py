@@ -15,6 +15,9 @@ MEMBERLIST = "memberlist"
 
 MEMBERLIST_CHANGES: dict[str, Any] = {"detector": "memberlist", "eager_copies": 0}
 
+ROUNDS = "rounds"
+"""The LAN profile with ``eager_copies=0``, which gossips only in rounds, like memberlist."""
+
 
 class NoProfileError(Exception):
     """This version lacks the requested profile. The message names the profile in one line."""
@@ -30,6 +33,8 @@ def config_of(profile: str, *, name: str, **changes: Any) -> Config:
         fields = {field.name for field in attrs.fields(Config)}
         known = {key: value for key, value in MEMBERLIST_CHANGES.items() if key in fields}
         return Config.lan(name=name, **(known | changes))
+    if profile == ROUNDS:
+        return Config.lan(name=name, eager_copies=0, **changes)
     preset = getattr(Config, profile, None) if profile in PRESETS else None
     if preset is None:
         raise NoProfileError(f"there is no profile {profile!r} in this version")

@@ -2,9 +2,10 @@
 
 It writes a JSON line to standard output for each event, timed by ``time.monotonic()``, which all
 processes of a host share. It accepts ``{"do": "statistics"}`` and
-``{"do": "broadcast", "payload": "BATCH:TEXT"}`` on standard input. Broadcasts that arrive are only
-counted, by batch, because printing them would add to their CPU time. When standard input closes,
-it exits immediately without a leave message. ``memberlist/main.go`` implements the same protocol.
+``{"do": "broadcast", "payload": "TEXT"}`` on standard input. Broadcasts that arrive are kept with
+their times until the next statistics, because printing each would add to its CPU time. When
+standard input closes, it exits immediately without a leave message. ``memberlist/main.go``
+implements the same protocol.
 """
 
 from __future__ import annotations
@@ -16,7 +17,6 @@ import os
 import signal
 import sys
 import time
-from collections import Counter
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -60,7 +60,7 @@ async def main() -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     logging.getLogger("trio_gossip").setLevel(logging.ERROR)
     config = config_of(options.profile, name=options.name, meta=options.meta.encode())
-    deliveries: Counter[str] = Counter()
+    deliveries: list[dict[str, Any]] = []
     async with (
         await open_socket_transport(options.host, options.port) as transport,
         trio.open_nursery() as nursery,
@@ -78,8 +78,7 @@ async def main() -> None:
                 nursery.start_soon(join_seeds, cluster, options.join.split(","))
             async for event in seen:
                 if isinstance(event, events.MessageReceived):
-                    batch, _, _ = event.payload.decode().partition(":")
-                    deliveries[batch] += 1
+                    deliveries.append({"payload": event.payload.decode(), "time": time.monotonic()})
                 else:
                     print_event(event)
 
@@ -107,7 +106,7 @@ def print_event(event: Any) -> None:
 async def serve_commands(
     cluster: Cluster,
     transport: SocketTransport,
-    deliveries: Counter[str],
+    deliveries: list[dict[str, Any]],
     cancel_scope: trio.CancelScope,
 ) -> None:
     """Execute commands from standard input until it closes."""
@@ -132,6 +131,7 @@ async def serve_commands(
                     lateness=cluster.statistics().engine.lateness_max,
                     deliveries=deliveries,
                 )
+                deliveries.clear()
     cancel_scope.cancel()
 
 

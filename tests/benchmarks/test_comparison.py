@@ -30,13 +30,15 @@ def compare(options, folder):
 
 
 @pytest.mark.sockets
-@pytest.mark.parametrize("side", ["lan", "go"])
+@pytest.mark.parametrize("side", ["lan", "rounds", "go"])
 def test_a_process_starts_and_its_broadcasts_count_at_most_once(side, tmp_path):
     _, samples = compare(f"start broadcasts --nodes 2 --profile {side}", tmp_path)
     assert samples["new process, until it has joined (ms)"][side]
     for rate in (10, 100):
         (share,) = samples[f"{rate} broadcasts/s among 2, delivered (%)"][side]
         assert 0 < share <= 100
+        (delay,) = samples[f"{rate} broadcasts/s among 2, until all have one (ms)"][side]
+        assert delay > 0
 
 
 @pytest.mark.sockets
@@ -78,6 +80,20 @@ def test_a_run_that_hit_its_limit_counts_as_the_slowest(samples, summary):
     from detection.compared.results import summarize
 
     assert summarize(samples, limit=9) == summary
+
+
+@pytest.mark.usefixtures("importable")
+def test_a_broadcast_takes_until_its_last_delivery_and_has_no_time_if_one_is_missing():
+    from detection.compared.broadcasts import times_to_reach_all
+
+    assert times_to_reach_all([[1, 5, 2], [1, 9], [], [3, 3, 4]], receivers=3) == [5, 4]
+
+
+@pytest.mark.usefixtures("importable")
+def test_the_contender_rounds_differs_from_lan_only_in_its_gossip():
+    from detection.profiles import changes_of
+
+    assert changes_of("rounds") == {"eager_copies": 0}
 
 
 @pytest.mark.usefixtures("importable")

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"strings"
 	"sync"
 
 	"github.com/hashicorp/memberlist"
@@ -15,20 +14,26 @@ func (it message) Message() []byte                       { return it }
 func (it message) Finished()                             {}
 func (it message) UniqueBroadcast()                      {}
 
-// broadcasts spreads messages and counts their deliveries. memberlist leaves it to the application
+// delivery is the first arrival of a message at this member.
+type delivery struct {
+	Payload string  `json:"payload"`
+	Time    float64 `json:"time"`
+}
+
+// broadcasts spreads messages and records their deliveries. memberlist leaves it to the application
 // to relay a message and to drop its duplicates, so each member queues each new message once.
 type broadcasts struct {
 	queue      *memberlist.TransmitLimitedQueue
 	lock       sync.Mutex
 	seen       map[string]bool
-	deliveries map[string]int
+	deliveries []delivery
 }
 
 func newBroadcasts(retransmitMult int, clusterSize func() int) *broadcasts {
 	return &broadcasts{
 		queue:      &memberlist.TransmitLimitedQueue{RetransmitMult: retransmitMult, NumNodes: clusterSize},
 		seen:       map[string]bool{},
-		deliveries: map[string]int{},
+		deliveries: []delivery{},
 	}
 }
 
@@ -47,8 +52,7 @@ func (it *broadcasts) NotifyMsg(data []byte) {
 	}
 	payload := string(data) // a copy, because memberlist may reuse the buffer
 	it.seen[payload] = true
-	batch, _, _ := strings.Cut(payload, ":")
-	it.deliveries[batch]++
+	it.deliveries = append(it.deliveries, delivery{payload, monotonic()})
 	it.queue.QueueBroadcast(message(payload))
 }
 
@@ -56,13 +60,11 @@ func (it *broadcasts) GetBroadcasts(overhead, limit int) [][]byte {
 	return it.queue.GetBroadcasts(overhead, limit)
 }
 
-// countDeliveries returns a copy of the counts by batch.
-func (it *broadcasts) countDeliveries() map[string]int {
+// takeDeliveries returns the deliveries since its last call.
+func (it *broadcasts) takeDeliveries() []delivery {
 	it.lock.Lock()
 	defer it.lock.Unlock()
-	counts := map[string]int{}
-	for batch, count := range it.deliveries {
-		counts[batch] = count
-	}
-	return counts
+	taken := it.deliveries
+	it.deliveries = []delivery{}
+	return taken
 }

@@ -199,7 +199,7 @@ func serveCommands(members *memberlist.Memberlist, transport *counting, messages
 			"streams":    atomic.LoadUint64(&transport.streams),
 			"members":    members.NumMembers(),
 			"health":     members.GetHealthScore(),
-			"deliveries": messages.countDeliveries(),
+			"deliveries": messages.takeDeliveries(),
 		})
 	}
 }
