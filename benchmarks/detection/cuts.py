@@ -105,6 +105,9 @@ class Cuts:
         back: dict[str, list[float]] = {arena.side.name: [] for arena in self._arenas}
         n = len(self._network.hosts)
         for number in range(times):
+            # A host that returns spreads its suspicions, which would shorten the next detection.
+            pump_all(self._arenas, AFTER_SECONDS)
+            self._recover()
             at = time.monotonic()
             self._network.plug(number, connected=False)
             victim = self._arenas[0].names[number]
