@@ -47,7 +47,7 @@ class Loader:
     """
 
     def __init__(self, program: Program, peers: Peers, readiness: Readiness) -> None:
-        self.obstacle = "this member has left or is leaving"  # or else `load` runs
+        self.obstacle = "there was no time to begin, or this member has left or is leaving"
         self._program = program
         self._peers = peers
         self._readiness = readiness
