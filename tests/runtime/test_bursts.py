@@ -161,12 +161,19 @@ async def test_a_record_that_is_queued_while_a_batch_is_taken_follows_that_batch
 
 async def test_other_tasks_run_between_the_bursts_of_a_stream_that_takes_everything(nursery):
     stream = EagerStream()
-    (await pumping(nursery, stream, [])).send(DATA)
     sizes = {0}
-    while len(stream.sent) < len(DATA):
-        await trio.lowlevel.checkpoint()
-        sizes.add(len(stream.sent))
-    assert len(sizes) >= 4
+
+    # Each pass of trio's loop runs every runnable task, in a random order. A task that watched the
+    # stream could run before the pump in one pass and after it in the next, and so miss a size.
+    class EachPass(trio.abc.Instrument):
+        def before_io_wait(self, _timeout):
+            sizes.add(len(stream.sent))
+
+    trio.lowlevel.add_instrument(EachPass())
+    (await pumping(nursery, stream, [])).send(DATA)
+    await wait_all_tasks_blocked()
+    total = HEADER.size + len(DATA)
+    assert sorted(sizes) == [0, BURST_BYTES, 2 * BURST_BYTES, 3 * BURST_BYTES, total]
 
 
 @pytest.mark.parametrize("is_encrypted", [False, True])
