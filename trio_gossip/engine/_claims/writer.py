@@ -15,6 +15,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, Protocol
 
+import attrs
+
 from trio_gossip._model.events import (
     MemberFailed,
     MemberJoined,
@@ -121,6 +123,8 @@ class TableWriter:
         self._context = context
         self.suspicions: dict[str, BaseSuspicion] = {}
         """The suspicion of each suspect, by name."""
+        self._last_lives: dict[str, int] = {}
+        """The last known ``life`` of each active member whose entry has lost it, by name."""
 
     def write(
         self,
@@ -174,6 +178,7 @@ class TableWriter:
             context.timers.cancel(("reap", name))
         elif has_ended:
             context.timers.set(("reap", name), context.now + context.config.reap_time)
+            self._last_lives.pop(name, None)
         if has_joined or has_ended:
             context.members_changed()
         # A burst of joins would flood gossip, so a new member may be left to anti-entropy.
@@ -191,8 +196,15 @@ class TableWriter:
         self, before: Member, member: Member, reason: Reason, grounds: Grounds
     ) -> None:
         """Emit the events for an active member that is now alive: restart, recovery or update."""
-        if is_different_process(member, before):
-            ended = with_state(before, MemberState.FAILED, before.incarnation)
+        known = self._with_last_life(before)
+        # An older peer omits the life when it relays an entry. Only a later claim can then show
+        # whether the member has restarted.
+        if known.life and not member.life:
+            self._last_lives[member.name] = known.life
+        else:
+            self._last_lives.pop(member.name, None)
+        if is_different_process(member, known):
+            ended = with_state(known, MemberState.FAILED, known.incarnation)
             self._notify(MemberFailed, ended, Reason.RESTARTED, grounds)
             self._notify(MemberJoined, member, reason)
             return
@@ -209,6 +221,11 @@ class TableWriter:
             context.outbox.notify(
                 MemberUpdated(member, version, reason, health_score=score, previous=before)
             )
+
+    def _with_last_life(self, member: Member) -> Member:
+        """Return a member with the ``life`` that its entry has lost, if any."""
+        life = self._last_lives.get(member.name)
+        return member if life is None else attrs.evolve(member, life=life)
 
     def reap(self, name: str) -> None:
         """Replace a member's entry with a tombstone after ``reap_time`` (timer callback)."""
