@@ -39,8 +39,8 @@ async def closed_port():
     ],
 )
 async def test_a_refused_packet_wakes_the_receiver_once_and_names_its_target(host, bound):
-    closed_port = await closed_address(host)
     async with await open_socket_transport(bound, 0) as transport:
+        closed_port = await closed_address(host)  # any earlier, the transport could get that port
         for _ in range(10):
             transport.send_packet(b"anybody?", closed_port)
         with trio.fail_after(5):
