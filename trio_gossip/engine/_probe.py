@@ -271,6 +271,8 @@ class ProbeTable:
         self._finished: LRUDict[int, None] = LRUDict()
         self._overdue: LRUDict[int, tuple[Member, float]] = LRUDict()
         """The target and ping time of timed probes that ended without a direct ack, by number."""
+        self._acked_late: LRUDict[int, TimedAck] = LRUDict()
+        """The first ack of each such probe. The acks of its repeated pings have the same number."""
         self.on_timed_ack: Callable[[TimedAck], None] = lambda _: None
         """Called with each direct ack of a timed probe, after the probe has handled it."""
 
@@ -343,7 +345,11 @@ class ProbeTable:
             context.counters.increment("ack_unexpected")
             if ack.sequence in self._overdue:
                 member, pinged = self._overdue.pop(ack.sequence)
-                self.on_timed_ack(TimedAck(member, pinged, context.now, is_late=True))
+                late = TimedAck(member, pinged, context.now, is_late=True)
+                self.on_timed_ack(late)
+                self._acked_late.put(ack.sequence, late, OVERDUE_MAX)
+            elif ack.sequence in self._acked_late:
+                context.lateness.record_repeat(self._acked_late[ack.sequence], context.now)
             return None
         self.release(ack.sequence)
         intermediary = probe.intermediaries.get(ack.sequence)

@@ -42,7 +42,6 @@ def timed(pinged, arrived, *, is_late=True, life=1, host="x"):
         pytest.param([timed(0, 0.3)], None, id="one ack"),
         pytest.param([timed(0, 3), timed(0.5, 3.01)], None, id="one pause"),
         pytest.param([timed(0, 0.3), timed(3, 3.3)], None, id="two pauses"),
-        pytest.param([timed(0, 2), timed(2.1, 4)], None, id="one pause right after another"),
         pytest.param([timed(0, 0.3), timed(0.5, 2)], None, id="much later"),
         pytest.param([timed(0, 2), timed(1.9, 2.3)], None, id="much sooner"),
         pytest.param([timed(0.5, 3), timed(0, 3.5)], None, id="overtaken"),
@@ -59,7 +58,29 @@ def test_only_successive_similarly_late_acks_teach_the_round_trip(acks, learnt):
     lateness = Lateness(config, round_trips)
     for each in acks:
         lateness.record(each)
+        lateness.record_repeat(each, each.arrived + 0.1)
     assert round_trips.usual("x") == pytest.approx(learnt)
+
+
+@pytest.mark.parametrize(
+    ("repeat_arrived", "next_pinged", "is_distant"),
+    [
+        pytest.param(0.6, 0.5, True, id="the repeated ping is delayed alike"),
+        pytest.param(0.401, 0.3, True, id="two probes under way at once"),
+        pytest.param(0.401, 0.5, False, id="one pause right after another"),
+        pytest.param(0.401, 0.399, False, id="the next ping crosses the acks"),
+    ],
+)
+def test_acks_of_concurrent_pings_must_arrive_apart(repeat_arrived, next_pinged, is_distant):
+    config = Config.lan(name="me")
+    lateness = Lateness(config, RoundTrips(config))
+    first = timed(0, 0.4)
+    lateness.record(first)
+    lateness.record_repeat(first, repeat_arrived)
+    of_another_probe = timed(-1, 0)
+    lateness.record_repeat(of_another_probe, 0.6)
+    lateness.record(timed(next_pinged, next_pinged + 0.4))
+    assert lateness.is_distant(first.member) is is_distant
 
 
 # -- late acks and suspicions ----------------------------------------------------------------------
@@ -78,9 +99,12 @@ def with_distant_member(life=1, **changes):
     """Return a bench that has learnt from late acks that "x" is 300 ms away."""
     bench = watching(*OTHERS, **changes)
     bench.receive("x", alive("x", life=life))
-    bench.receive("x", fail_round(bench))
-    assert is_suspected(bench, "x"), "one late ack must not count"
-    bench.wait(0.25)
+    late = fail_round(bench)
+    bench.receive("x", late)
+    bench.wait(0.1)
+    bench.receive("x", late)  # for the repeated ping
+    assert is_suspected(bench, "x"), "one late round must not count"
+    bench.wait(0.15)
     ack(bench, "x")
     assert bench.engine.round_trip("x") == pytest.approx(0.3)
     return bench
@@ -152,7 +176,9 @@ def test_late_acks_of_a_replaced_process_teach_nothing():
     second = Ack(last_ping(bench, "x").sequence)
     bench.receive("x", alive("x", 2, life=2))
     bench.receive("x", first)
-    bench.wait(0.25)
+    bench.wait(0.1)
+    bench.receive("x", first)
+    bench.wait(0.15)
     bench.receive("x", second)
     assert bench.engine.round_trip("x") is None
 
@@ -186,6 +212,7 @@ def test_overdue_pings_are_bounded_and_a_reaped_member_is_forgotten():
         bench.clear()
         bench.receive("x", fail_round(bench))
     assert len(bench.engine._components.probes._overdue) == OVERDUE_MAX
+    assert len(bench.engine._components.probes._acked_late) == OVERDUE_MAX
     late = fail_round(bench)
     suspect_publicly(bench, "x", "a", "b", "c")
     while bench.engine._context.table.get("x") is not None:
@@ -239,15 +266,18 @@ def test_member_whose_buffer_fills_is_not_failed_until_it_vanishes(seed, names):
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
-def test_pauses_do_not_slow_down_a_later_detection(seed, monkeypatch):
+@pytest.mark.parametrize(
+    ("count", "paused", "running"), [(6, (0.3, 5.0), (0.6, 3.0)), (40, (0.3, 0.6), (0.001, 0.02))]
+)
+def test_pauses_do_not_slow_down_a_later_detection(seed, count, paused, running, monkeypatch):
     def detected_at():
         rng = random.Random(seed)
         world = near_cluster(seed)
-        for _ in range(6):
+        for _ in range(count):
             world.pause("x")
-            world.run(rng.uniform(0.3, 5.0))
+            world.run(rng.uniform(*paused))
             world.resume("x")
-            world.run(rng.uniform(0.6, 3.0))
+            world.run(rng.uniform(*running))
         world.crash("x", host=True)
         assert world.run_until(lambda: world.processes["a"].seen(MemberFailed), 30.0)
         return world.now

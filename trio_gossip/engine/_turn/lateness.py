@@ -3,8 +3,9 @@
 Among near members, a probe ends long before the ack of a member that is far away, or behind a full
 buffer. Its round-trip time would never be measured, and every probe would suspect it again.
 
-One late ack proves little, because a paused process sends one too. But such a process acks all
-waiting pings at once, and the next one promptly, while a slow path delays each ping alike.
+Late acks alone prove little, because a process that pauses again and again sends them too. But such
+a process acks all waiting pings at once. Only a slow path keeps the acks apart, if their pings were
+under way at the same time.
 """
 
 from __future__ import annotations
@@ -48,6 +49,13 @@ class TimedAck(NamedTuple):
         return member.life != 0 or member.incarnation == self.member.incarnation
 
 
+class _Unconfirmed(NamedTuple):
+    """A late ack, and the engine time of the last ack that its probe's repeated pings have got."""
+
+    ack: TimedAck
+    last_arrived: float
+
+
 class Lateness:
     """A record of which members are distant, which holds only members of the table.
 
@@ -60,7 +68,7 @@ class Lateness:
     def __init__(self, config: Config, round_trips: RoundTrips) -> None:
         self._config = config
         self._round_trips = round_trips
-        self._unconfirmed: dict[str, TimedAck] = {}
+        self._unconfirmed: dict[str, _Unconfirmed] = {}
         """The latest late ack of each member that may only have paused."""
         self._distant: dict[str, TimedAck] = {}
         """The latest ack of each distant member."""
@@ -80,17 +88,28 @@ class Lateness:
             self._distant[name] = ack
             self._round_trips.replace(name, ack.seconds)
         elif ack.is_late:
-            self._unconfirmed[name] = ack
+            self._unconfirmed[name] = _Unconfirmed(ack, ack.arrived)
+
+    def record_repeat(self, ack: TimedAck, now: float) -> None:
+        """Note that the probe which got the late ``ack`` has got another, for a repeated ping."""
+        name = ack.member.name
+        if name in self._unconfirmed and self._unconfirmed[name].ack is ack:
+            self._unconfirmed[name] = _Unconfirmed(ack, now)
 
     def _confirms_delay(self, ack: TimedAck) -> bool:
         """Return whether ``ack`` follows a late ack in a way that a pause does not explain."""
-        first = self._unconfirmed.get(ack.member.name)
-        if first is None or not first.is_from(ack.member):
+        unconfirmed = self._unconfirmed.get(ack.member.name)
+        if unconfirmed is None or not unconfirmed.ack.is_from(ack.member):
             return False
-        # A suspect is pinged again within ``reprobe``. A later ping may have met another pause.
-        # So a longer delay has two pings under way at once, which repeated pauses cannot imitate.
-        reprobe = self._config.reprobe
-        pinged_by = first.arrived if first.seconds > reprobe else first.arrived + reprobe
+        first, last_arrived = unconfirmed
+        # A probe repeats its ping after half of its timeout, which is at least ``rto_floor``.
+        apart = self._config.rto_floor / 2
+        if last_arrived - first.arrived > apart:
+            # No pause explains the first probe's acks. A suspect's next ping follows this soon.
+            pinged_by = first.arrived + self._config.reprobe
+        else:
+            # The second ping must have been early enough to wait for the end of the same pause.
+            pinged_by = first.arrived - apart
         is_successive = first.pinged < ack.pinged < pinged_by
         is_similar = 1 / SIMILAR_FACTOR <= ack.seconds / first.seconds <= SIMILAR_FACTOR
         came_together = ack.arrived - first.arrived < self._config.rto_floor
