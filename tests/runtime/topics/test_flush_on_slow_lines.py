@@ -3,6 +3,7 @@
 import random
 from contextlib import asynccontextmanager
 
+import attrs
 import pytest
 import trio
 
@@ -16,9 +17,15 @@ from trio_gossip.services._topics.patience import (
     TRANSIT_SECONDS_MAX,
     Patience,
     Pings,
+    TcpStatus,
 )
 
 pytestmark = pytest.mark.long
+
+FULL_LINE = TcpStatus(
+    retries=0, segments_in_flight=4, unsent_bytes=10_000, silent_seconds=0, round_trip=0.1
+)
+STUCK = attrs.evolve(FULL_LINE, retries=3, silent_seconds=100)
 
 
 @pytest.fixture
@@ -133,6 +140,36 @@ async def test_acks_do_not_keep_a_flush_waiting_on_a_dead_connection(pair, count
             assert await a.flush_topics() == ("b",)
 
 
+async def test_a_flush_gives_up_on_a_stuck_connection_in_spite_of_acks(pair):
+    async with pair() as (a, _, _):
+        a._driver.topics.hub.publisher.readers["b"].tcp_status = lambda: STUCK
+        publish(a, 1, 2**20)
+        began = trio.current_time()
+        assert await a.flush_topics() == ("b",)
+        assert trio.current_time() - began == pytest.approx(STALLED_SECONDS, abs=RETRY_SECONDS)
+
+
+@pytest.mark.parametrize(
+    ("changes", "deadline"),
+    [
+        pytest.param({}, 13, id="a full line"),
+        pytest.param({"round_trip": 1}, 19, id="a large buffer"),
+        pytest.param({"silent_seconds": 5}, 12, id="idle until now"),
+        pytest.param({"unsent_bytes": 0}, 12, id="a trickle"),
+        pytest.param({"segments_in_flight": 0}, 12, id="a closed window"),
+        pytest.param({"retries": 2}, 12, id="some loss"),
+        pytest.param({"retries": 3, "silent_seconds": 1.5}, 11.5, id="stuck"),
+    ],
+)
+def test_the_latest_state_of_tcp_corrects_the_pings(changes, deadline):
+    patience = Patience(2, 10, round_trip=0, backlog=10**6, now=0)
+    patience.record_unconfirmed(10**6)
+    patience.record_tcp(STUCK, now=1)
+    patience.record_acks(Pings(acked_at=10))
+    patience.record_tcp(attrs.evolve(FULL_LINE, **changes), now=11)
+    assert patience.deadline == deadline
+
+
 async def test_other_topics_and_confirmed_messages_earn_no_time(pair):
     async with pair() as (a, _, _):
         publish(a)
@@ -174,8 +211,17 @@ async def test_a_distant_subscriber_gets_more_time_but_only_once(host, round_tri
 
 def test_the_acks_of_later_flushes_do_not_lift_the_limit():
     patience = Patience(2, 10, round_trip=0, backlog=10**9, now=0)
+    patience.record_unconfirmed(10**9)
     patience.record_acks(Pings(acked_at=TRANSIT_SECONDS_MAX + 1))
     assert patience.deadline == TRANSIT_SECONDS_MAX + 2
+
+
+def test_a_renewed_connection_keeps_the_time_of_the_unconfirmed_messages():
+    patience = Patience(2, 10, round_trip=0, backlog=10**6, now=0)
+    patience.record_unconfirmed(10**6)
+    patience.record_acks(Pings(acked_at=10))
+    patience.record_unconfirmed(0)
+    assert patience.deadline == 12
 
 
 async def test_concurrent_flushes_share_their_pings(host):

@@ -81,6 +81,11 @@ class TLSStream(trio.abc.Stream):
         with trio.move_on_after(CLOSE_SECONDS):
             await self._secured.aclose()
 
+    @property
+    def transport_stream(self) -> trio.abc.Stream:
+        """Return the stream that carries the encrypted bytes."""
+        return self._secured.transport_stream
+
     def watch(self, idle: float) -> bool:
         """Enable TCP keepalive. See :func:`trio_gossip.transport.watch_stream`."""
         return watch_stream(self._secured.transport_stream, idle)

@@ -7,6 +7,9 @@ version, its encryption and the size of the messages.
 
 An ack does not show that the connection works. It therefore counts only while a very slow line
 could still be carrying the data.
+
+Where the kernel reports TCP's state, that corrects the pings in both directions. They may pass
+while the connection is dead, and a full buffer may drop them all while it works.
 """
 
 from __future__ import annotations
@@ -28,6 +31,44 @@ TRANSIT_SECONDS_MAX: Final = 60.0
 """Maximum seconds that a flush allows for written data to reach a subscriber that acks pings. After
 that, the subscriber counts as stalled.
 """
+
+_RETRIES_IN_VAIN: Final = 3
+"""Retransmissions in a row that ordinary loss does not explain. TCP spaces them by its own round
+trip, so they take about 1.5 seconds to a near host, and longer behind a full buffer.
+"""
+
+
+@attrs.frozen(kw_only=True)
+class TcpStatus:
+    """What the publisher's kernel knows of a connection.
+
+    Attributes:
+        retries: The retransmissions or probes in a row that have had no response.
+        segments_in_flight: The segments that were sent and are not acknowledged.
+        unsent_bytes: The bytes that wait behind them.
+        silent_seconds: The time since TCP's last acknowledgement.
+        round_trip: TCP's estimate in seconds, which includes the time in buffers.
+    """
+
+    retries: int
+    segments_in_flight: int
+    unsent_bytes: int
+    silent_seconds: float
+    round_trip: float
+
+    @property
+    def is_stuck(self) -> bool:
+        """Return whether the connection has stopped carrying data."""
+        return self.retries >= _RETRIES_IN_VAIN
+
+    @property
+    def fills_line(self) -> bool:
+        """Return whether data flows, and more of it waits for the line.
+
+        The host of a subscriber that hangs sends acknowledgements too. But it takes a trickle at
+        once, and nothing is in flight once its buffer is full.
+        """
+        return self.retries == 0 and self.segments_in_flight > 0 and self.unsent_bytes > 0
 
 
 @attrs.define
@@ -62,10 +103,11 @@ class Patience:
         self._seconds_max = seconds_max
         self._round_trip = round_trip
         self._backlog_max = backlog
-        self._backlog = backlog
+        self._backlog = 0
         self._written_at = now
         self._active_at = now
         """The time of the latest write or ack."""
+        self._stuck_since = math.inf
 
     @property
     def stall_seconds(self) -> float:
@@ -77,7 +119,8 @@ class Patience:
     def deadline(self) -> float:
         """Return the time at which the flush gives up."""
         # Acks must not prolong the wait for ever, because the connection may be dead.
-        return min(self._active_at, self._due_at(self._backlog)) + self.stall_seconds
+        silent_since = min(self._active_at, self._due_at(self._backlog), self._stuck_since)
+        return silent_since + self.stall_seconds
 
     def _due_at(self, size: int) -> float:
         """Return the time by which even the slowest line has carried ``size`` written bytes."""
@@ -85,7 +128,8 @@ class Patience:
 
     def record_unconfirmed(self, size: int) -> None:
         """Note the bytes that the subscriber has yet to confirm. A replay can add to them."""
-        self._backlog = min(size, self._backlog_max)
+        # A renewed connection has none until its replay begins, which must not end the wait.
+        self._backlog = max(self._backlog, min(size, self._backlog_max))
 
     def record_write(self, now: float) -> None:
         """Note that the connection has taken a part of the backlog."""
@@ -99,6 +143,19 @@ class Patience:
             # The round trip grows while the data fills a buffer. It drops when TCP pauses after a
             # loss, but that pause lasts for some of the long round trips.
             self._round_trip = max(self._round_trip, pings.round_trip)
+
+    def record_tcp(self, status: TcpStatus | None, now: float) -> None:
+        """Note the state of the current connection, which is None if it is unknown."""
+        self._stuck_since = math.inf
+        if status is None:
+            return
+        acked_at = now - status.silent_seconds
+        if status.is_stuck:
+            # Its silence may be older than this flush, which still allows it time to recover.
+            self._stuck_since = max(acked_at, self._written_at)
+        elif status.fills_line and acked_at > self._active_at:
+            self._active_at = acked_at
+            self._round_trip = max(self._round_trip, status.round_trip)
 
     def wants_ping(self, pings: Pings, now: float) -> bool:
         """Return whether a ping is due. A flush that is confirmed promptly sends none."""

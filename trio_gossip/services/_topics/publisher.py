@@ -17,7 +17,7 @@ from trio_gossip._util.token_bucket import TokenBucket
 from trio_gossip.codec import DecodeError
 from trio_gossip.services._topics import wire
 from trio_gossip.services._topics.log import LOG_BYTES_MAX, LogEntry, MessageLog
-from trio_gossip.services._topics.patience import Pings
+from trio_gossip.services._topics.patience import Pings, TcpStatus
 from trio_gossip.services._topics.wire import BATCH_BYTES, NEVER, TOPICS_MAX, TopicChannel
 
 if TYPE_CHECKING:
@@ -84,6 +84,7 @@ class Reader(TopicChannel):
         confirmed: The stamp up to which the reader has confirmed that it has all its messages.
         unconfirmed_bytes: The bytes of messages queued since the reader last confirmed them all.
         pings: The pings by which flushes check that the reader is running.
+        tcp_status: Returns the state of the TCP connection, or None if it is unknown.
     """
 
     def __init__(self, publisher: Publisher, name: str, life: int, budget: TokenBucket) -> None:
@@ -93,6 +94,7 @@ class Reader(TopicChannel):
         self.confirmed = NEVER
         self.unconfirmed_bytes = 0
         self.pings = Pings()
+        self.tcp_status: Callable[[], TcpStatus | None] = lambda: None
         self._publisher = publisher
         self._budget = budget
         self._requested: dict[bytes, _TopicRequest] = {}
