@@ -1,6 +1,7 @@
 """Which events renew a connection, and how soon members work again after an outage."""
 
 import random
+from contextlib import ExitStack
 
 import attrs
 import pytest
@@ -27,13 +28,16 @@ from trio_gossip import (
     Reason,
 )
 from trio_gossip._model.failures import Evidence
-from trio_gossip._runtime.renewal import Renewal
+from trio_gossip._runtime.renewal import CHECKS_AT_ONCE, Renewal
 from trio_gossip.services._expiring.channels import Receiver, Sender
 
 PEER = Member("b", Address("b", 1), MemberState.ALIVE, 1, life=1)
 SILENT = MemberSuspected(PEER, evidence=Evidence.SILENT)
 RECOVERED = MemberRecovered(PEER, reason=Reason.ANSWERED)
 UNCONFIRMED = MemberRecovered(PEER, reason=Reason.UNCONFIRMED)
+ACCUSED = MemberSuspected(PEER, reason=Reason.ACCUSED, evidence=Evidence.SILENT)
+OTHER = attrs.evolve(PEER, name="c")
+OTHER_SILENT = MemberSuspected(OTHER, evidence=Evidence.SILENT)
 
 
 class Connected(FeatureHost):
@@ -51,7 +55,7 @@ class Connected(FeatureHost):
     def renew(self):
         self.renewals += 1
 
-    def start_command(self, call, name, on_success):
+    def start_command(self, call, name, timeout, on_success):
         self.pings.append(on_success)
 
     def report(self, *events):
@@ -110,11 +114,11 @@ async def test_regained_contact_renews_the_connections_to_all_but_suspects(host,
 
 async def test_an_unconfirmed_suspect_is_pinged_until_it_responds(host):
     host.report(SILENT, UNCONFIRMED, SILENT, UNCONFIRMED)
-    await trio.sleep(1.2)
+    await trio.sleep(1)
     assert host.renewals == 0
     host.pings[-1]()
     await trio.sleep(5)
-    assert (host.renewals, len(host.pings)) == (1, 3)
+    assert (host.renewals, len(host.pings)) == (1, 4)
 
 
 async def test_the_pings_end_without_a_response(host):
@@ -123,6 +127,74 @@ async def test_the_pings_end_without_a_response(host):
     host.pings.clear()
     await trio.sleep(5)
     assert not host.pings
+
+
+@pytest.mark.parametrize("event", [ACCUSED, OTHER_SILENT], ids=["hearsay", "other peer"])
+@pytest.mark.parametrize(("lost", "renewals"), [(0, 0), (1, 0), (2, 1), (5, 1)])
+async def test_lost_pings_renew_but_late_acks_do_not(host, event, lost, renewals):
+    host.report(event)
+    await trio.sleep(3)
+    for acknowledge in host.pings[lost:]:
+        acknowledge()
+    assert host.renewals == renewals
+
+
+async def test_the_first_ack_of_a_peer_that_was_found_silent_renews(host):
+    host.report(SILENT, UNCONFIRMED)
+    await wait_all_tasks_blocked()
+    host.pings[0]()
+    assert host.renewals == 1
+
+
+@pytest.mark.parametrize(("seconds", "renewals"), [(1, 0), (60, 1)])
+async def test_a_refutation_renews_only_after_all_pings_were_lost(host, seconds, renewals):
+    host.report(ACCUSED)
+    await trio.sleep(seconds)
+    host.report(MemberRecovered(PEER, reason=Reason.REFUTED))
+    assert host.renewals == renewals
+
+
+async def test_a_stall_that_is_found_as_the_link_returns_hides_no_outage(host):
+    host.report(OTHER_SILENT)
+    await trio.sleep(3)
+    host.report(MemberSuspected(PEER, evidence=Evidence.STALLED))
+    host.pings[-1]()
+    assert host.renewals == 1
+
+
+@pytest.mark.parametrize("evidence", [Evidence.STALLED, Evidence.REFUSED])
+async def test_a_pause_or_a_crash_puts_no_other_link_in_doubt(host, evidence):
+    host.report(MemberSuspected(OTHER, evidence=evidence))
+    await trio.sleep(1)
+    assert not host.pings
+
+
+async def test_suspicions_soon_after_a_check_share_one_further_check(host):
+    host.report(OTHER_SILENT)
+    await wait_all_tasks_blocked()
+    host.pings.pop()()
+    for _ in range(8):
+        host.report(OTHER_SILENT)
+        await trio.sleep(0.25)
+    assert not host.pings
+    await trio.sleep(0.15)
+    host.pings.pop()()
+    await trio.sleep(60)
+    assert not host.pings
+
+
+async def test_checks_beyond_the_limit_wait_for_their_turn(host):
+    with ExitStack() as connections:
+        for name in map(str, range(CHECKS_AT_ONCE)):
+            host.engine.peers[name] = attrs.evolve(PEER, name=name)
+            connections.enter_context(host.silences.watch(host.engine.peers[name], host.renew))
+        host.report(OTHER_SILENT)
+        await wait_all_tasks_blocked()
+        assert len(host.pings) == CHECKS_AT_ONCE
+        while host.pings:
+            host.pings.pop()()
+        await trio.sleep(0.15)
+        assert len(host.pings) == 1
 
 
 async def test_a_hanging_dial_starts_afresh_once_and_then_times_out(nursery):
@@ -165,7 +237,8 @@ def far_cluster(world, monkeypatch):
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("here", "there", "seconds"), [("a", "b", 6.5), ("ab", "cd", 14), ("a", "bcde", 6.5)]
+    ("here", "there", "seconds"),
+    [("a", "b", 6.5), ("ab", "cd", 14), ("a", "bcde", 6.5), ("abcde", "fghij", 6.5)],
 )
 async def test_all_work_resumes_soon(world, nursery, far_cluster, here, there, seconds):
     clusters = await far_cluster(here + there)
@@ -174,6 +247,44 @@ async def test_all_work_resumes_soon(world, nursery, far_cluster, here, there, s
     back_at = await outage(world, here, there, seconds)
     await trio.sleep(4)
     assert max(traffic.delays_after(back_at).values()) < 4
+
+
+@pytest.mark.long
+async def test_only_the_connections_across_a_cut_are_renewed(world):
+    clusters = await world.cluster_of("abcdefgh")
+    clusters[0].expiring("logins", ttl=600).set("key", b"value")
+    await trio.sleep(10)
+    senders = clusters[0]._driver.expiring.mesh.senders
+    before = dict(senders)
+    await outage(world, "abcd", "efgh", 4)
+    await trio.sleep(10)
+    assert {name for name in senders if senders[name] is not before[name]} == set("efgh")
+
+
+@pytest.mark.long
+async def test_expiring_writes_in_flight_take_effect_once_and_before_a_flush(
+    world, nursery, far_cluster
+):
+    here, there = (cluster.expiring("logins", ttl=600) for cluster in await far_cluster("ab"))
+    keys = [str(number) for number in range(9)]
+    seen = []
+
+    async def watch(changes):
+        async for change in changes:
+            seen.append(change.key)
+
+    nursery.start_soon(watch, there.changes())
+    here.set(keys[0], b"value")
+    await here.flush()
+    nursery.start_soon(outage, world, "a", "b", 7)
+    for key in keys[1:]:
+        await trio.sleep(0.1)
+        here.set(key, b"value")
+    await trio.sleep(7)
+    assert not await here.flush(timeout=3)
+    assert all(there.get(key) == b"value" for key in keys)
+    await trio.sleep(20)  # until the old connection would have delivered them
+    assert sorted(seen) == keys
 
 
 @pytest.mark.long

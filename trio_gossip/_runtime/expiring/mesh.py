@@ -473,7 +473,9 @@ class Mesh(Feature):
                 member,
                 EXPIRING_SERVICE,
                 ignore,
-                renew=sender.close,  # no write is lost: each connection starts with a comparison
+                # A flush vouches for all earlier writes, so it would wait for any that stayed on
+                # the old connection. The new one's comparison brings those that the peer lacks.
+                renew=sender.close,
                 reads=lambda: sender.responses,
                 seconds=self._host.config.stream_timeout,
             )
