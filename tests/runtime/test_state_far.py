@@ -2,6 +2,7 @@
 
 import random
 from contextlib import asynccontextmanager
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -9,6 +10,7 @@ import trio
 from tests.runtime.state_holds import counter, fill
 from tests.slow_lines import slow_lines
 from trio_gossip.engine._streams.requests import _StateResponder
+from trio_gossip.services._state import reconcile
 from trio_gossip_transports import Keyring
 
 pytestmark = pytest.mark.long
@@ -17,16 +19,20 @@ KEYS = 50
 VALUE_BYTES = 10_000
 
 
+async def slow_down(network, lines, mbit):
+    await trio.sleep(30)  # until gossip has nothing left to bring
+    network.set_faults(latency=0.075)
+    lines.mbit = mbit
+    lines.bytes_sent = 0
+
+
 @asynccontextmanager
 async def holders(network, monkeypatch, mbit, **settings):
     """Run ``a`` and ``b`` with the same keys, and yield the lines once they have become slow."""
     lines = slow_lines(monkeypatch)
     async with network.clusters("a", "b", **settings) as (a, _):
         fill(a, KEYS, VALUE_BYTES)
-        await trio.sleep(30)  # until gossip has nothing left to bring
-        network.set_faults(latency=0.075)
-        lines.mbit = mbit
-        lines.bytes_sent = 0
+        await slow_down(network, lines, mbit)
         yield lines
 
 
@@ -87,3 +93,50 @@ async def test_another_peer_supplies_the_keys_if_the_source_is_lost(
         else:
             gossip_network.partition(["a"], ["b", "new"])
         await wait_for_keys(new)
+
+
+@pytest.mark.parametrize(("mbit", "seed"), [(0.1, "a"), (0.25, "b")])
+async def test_a_newcomer_with_the_first_store_receives_the_keys_once(
+    gossip_network, monkeypatch, mbit, seed
+):
+    async with (
+        holders(gossip_network, monkeypatch, mbit) as lines,
+        gossip_network.cluster("new", join=seed, store="new.db") as new,
+    ):
+        await wait_for_keys(new)
+        await trio.sleep(30)
+        assert lines.bytes_sent < 1.2 * KEYS * VALUE_BYTES
+
+
+@pytest.mark.parametrize(("mbit", "outdated"), [(0.25, KEYS), (0.1, KEYS), (0.25, 10)])
+async def test_a_member_with_an_outdated_store_receives_the_changes_once(
+    gossip_network, monkeypatch, mbit, outdated
+):
+    lines = slow_lines(monkeypatch)
+    async with gossip_network.clusters("a", "b") as (a, _):
+        fill(a, KEYS, VALUE_BYTES - 1)
+        async with gossip_network.cluster("new", join="a", store="new.db") as new:
+            await wait_for_keys(new)
+            await trio.sleep(5)  # until the keys are saved
+        fill(a, outdated, VALUE_BYTES)
+        await slow_down(gossip_network, lines, mbit)
+        async with gossip_network.cluster("new", join="a", store="new.db") as new:
+            await wait_for_keys(new)
+            assert new.shared.items() == a.shared.items()
+            await trio.sleep(30)
+            assert lines.bytes_sent < 1.2 * outdated * VALUE_BYTES
+
+
+@pytest.mark.parametrize(("is_older", "chunks"), [(False, 1), (True, 2)])
+async def test_small_values_fill_a_chunk_unless_the_newcomer_is_older(
+    gossip_network, monkeypatch, is_older, chunks
+):
+    if is_older:
+        monkeypatch.setattr("trio_gossip._runtime.driver.RELEASE_0_11_CAPABILITY", 0)
+    async with gossip_network.cluster("a") as a:
+        fill(a, 700, 10)
+        encode_chunk = Mock(wraps=reconcile.encode_chunk)
+        monkeypatch.setattr(reconcile, "encode_chunk", encode_chunk)
+        async with gossip_network.cluster("new", join="a") as new:
+            await new.wait_ready()
+            assert encode_chunk.call_count == chunks

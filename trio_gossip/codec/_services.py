@@ -70,7 +70,7 @@ RELEASE_0_9_CAPABILITY: Final = 0x20000
 QUORUM_CAPABILITY: Final = 0x40000
 """Telling its setting ``quorum`` on request. A member announces it even without the setting."""
 RELEASE_0_11_CAPABILITY: Final = 0x80000
-"""Only tells the version, like ``RELEASE_0_9_CAPABILITY``."""
+"""Tells the version. Such a member waits for a slow chunk of the state, and so gets fuller ones."""
 
 FEATURES_SHIFT: Final = 8
 """Number of the capability bit that is the lowest bit of ``Member.features``."""

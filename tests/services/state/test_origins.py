@@ -262,3 +262,28 @@ def test_the_warning_names_a_peers_file_only_if_that_has_missed_deletions(path, 
     respond(member, lineage, records=(record("other"),))
     (warning,) = member.remarks.values()
     assert warning.startswith(f"{source} has brought")
+
+
+@pytest.mark.parametrize(
+    ("records", "told"), [([], None), ([KEY], OURS)], ids=["new", "may be foreign"]
+)
+def test_a_fetch_withholds_only_the_origin_of_a_new_store(records, told):
+    member = with_file("b", records=records)
+    member.hear(KEY)
+    member.plane.fetch("b", ignore_result)
+    lineage, _ = split_lineage_untrusted(member.world.letters[0].payload)
+    assert lineage.origin == told
+    assert lineage.is_blank == (told is None)
+
+
+def test_a_withheld_origin_is_told_after_the_fetch_and_never_withheld_again():
+    member = with_file("b", "c", records=[])
+    member.plane.fetch("b", ignore_result)
+    member.state.lineage.hear("c", Lineage())
+    member.state.handle_timeout()
+    respond(member, Lineage())
+    member.plane.fetch("b", ignore_result)
+    assert member.asked == ["b", "c", "b"]
+    for request in member.world.letters:
+        lineage, _ = split_lineage_untrusted(request.payload)
+        assert lineage.origin == OURS

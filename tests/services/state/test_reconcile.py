@@ -44,14 +44,15 @@ def test_a_full_response_still_reports_a_forgotten_deletion():
     assert world.get("b", "deleted") is None
 
 
-@pytest.mark.parametrize(("value_bytes", "records_min"), [(1, 640), (200, 600), (1000, 150)])
+@pytest.mark.long
+@pytest.mark.parametrize(("value_bytes", "records_min"), [(1, 2048), (100, 1100), (1000, 150)])
 def test_a_dump_fills_its_chunk_up_to_the_limit_of_bytes_or_of_records(value_bytes, records_min):
-    world = StateWorld()
-    for number in range(700):
+    world = StateWorld(owner_records=4096)
+    for number in range(records_min + 100):
         world.write("a", f"k{number}", bytes(value_bytes))
     keys = world.replica("a")
-    chunk = answer_dump(keys, DumpRequest(keys.scope), CHUNK_BYTES)
-    assert records_min <= len(chunk.records) <= 640
+    chunk = answer_dump(keys, DumpRequest(keys.scope), CHUNK_BYTES, is_dense=True)
+    assert records_min <= len(chunk.records) <= 2048
     assert len(encode_chunk(chunk)) <= CHUNK_BYTES
 
 
