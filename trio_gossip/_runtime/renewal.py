@@ -48,7 +48,8 @@ _REST_SECONDS: Final = 2.0  # between two checks of a link, however many suspici
 
 CHECKS_AT_ONCE: Final = 128
 """Maximum number of peers that are pinged at a time to find the links that an outage has cut. The
-others wait for their turn, which leaves room for the failure detector's pings.
+others wait for their turn, which leaves room for the failure detector's pings. If a link is back
+before its turn, its connections wait for TCP.
 """
 
 
@@ -137,7 +138,7 @@ class Renewal(Feature):
         patience = self._host.config.floor_stalled
         self._silences.doubt(peer)
         pings = 0
-        # The error means that the peer has gone.
+        # The error means that the peer has gone, or that too many commands are in progress.
         with trio.move_on_after(patience), suppress(LocalProtocolError):
             while self._silences.stale(peer):
                 pings += 1

@@ -53,7 +53,7 @@ class Silences:
         Args:
             peer: The process that was dialled.
             renew: Runs within a turn of the engine, so it must not take one.
-            reads: Returns the number of the connection's reads. None for a dial.
+            reads: Returns a number that grows while the connection receives data. None for a dial.
         """
         watched = _Watched(peer.life, renew, reads)
         connections = self._watched.setdefault(peer.name, [])

@@ -1,4 +1,4 @@
-"""What a publisher learns from the kernel about a subscriber's connection."""
+"""What a member learns from the kernel about a connection."""
 
 import ctypes
 import socket
@@ -7,7 +7,9 @@ import sys
 
 import pytest
 import trio
+from trio.testing import memory_stream_pair, wait_all_tasks_blocked
 
+from tests.runtime.rpc.hosts import LoneHost, client_of
 from tests.runtime.test_large_payloads import HERE, SECURITY
 from trio_gossip import open_member
 from trio_gossip._runtime.topics.tcp_status import read_tcp_status
@@ -54,3 +56,26 @@ async def test_a_connection_whose_packets_are_dropped_gets_stuck():
     assert status.segments_in_flight > 0
     assert status.unsent_bytes > 0
     assert status.silent_seconds > status.round_trip > 0
+
+
+@pytest.mark.parametrize(("arrived", "is_stale"), [(b"", True), (b"part", False)])
+async def test_a_part_of_a_record_shows_that_a_connection_works(nursery, arrived, is_stale):
+    host = LoneHost(nursery)
+    peer = host.table["b"]
+
+    async def open_stream(address, name):
+        records, _ = memory_stream_pair()  # no record is ever complete
+        records.transport_stream = connection
+        return records
+
+    host.transport.open_stream = open_stream
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        async with await trio.open_tcp_stream(*listener.getsockname()) as connection:
+            with listener.accept()[0] as sender:
+                client_of(host).start_call(peer, "echo", b"", lambda _: None)
+                await wait_all_tasks_blocked()
+                host.silences.begin("b")
+                if arrived:
+                    sender.sendall(arrived)
+                    await connection.receive_some()
+                assert bool(host.silences.stale(peer)) == is_stale

@@ -6,15 +6,14 @@ host would respond with a reset, and discard the messages that it has yet to sen
 
 from __future__ import annotations
 
-import socket
-import sys
-from contextlib import suppress
 from struct import Struct
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-import trio
-
+from trio_gossip._runtime.tcp_info import read_tcp_info
 from trio_gossip.services._topics.patience import TcpStatus
+
+if TYPE_CHECKING:
+    import trio
 
 _TCP_INFO: Final = Struct("=2x B B 20x I 28x I 8x I 72x I")
 """Linux's ``struct tcp_info``, of which ``retransmits``, ``probes``, ``unacked``,
@@ -24,10 +23,10 @@ _TCP_INFO: Final = Struct("=2x B B 20x I 28x I 8x I 72x I")
 
 def read_tcp_status(stream: trio.abc.Stream) -> TcpStatus | None:
     """Return the state of the TCP connection beneath a stream, or None if it is unknown."""
-    info = _read_tcp_info(stream)
-    if len(info) < _TCP_INFO.size:  # also before Linux 4.6
+    fields = read_tcp_info(stream, _TCP_INFO)
+    if fields is None:  # also before Linux 4.6
         return None
-    retransmits, probes, in_flight, silent_ms, round_trip_us, unsent = _TCP_INFO.unpack(info)
+    retransmits, probes, in_flight, silent_ms, round_trip_us, unsent = fields
     return TcpStatus(
         # If this host's own firewall drops the data, TCP sends probes and does not retransmit.
         retries=max(retransmits, probes),
@@ -36,13 +35,3 @@ def read_tcp_status(stream: trio.abc.Stream) -> TcpStatus | None:
         silent_seconds=silent_ms / 1e3,
         round_trip=round_trip_us / 1e6,
     )
-
-
-def _read_tcp_info(stream: trio.abc.Stream) -> bytes:
-    # Encrypted streams name their inner stream as `trio.SSLStream` does.
-    while (inner := getattr(stream, "transport_stream", None)) is not None:
-        stream = inner
-    if sys.platform == "linux" and isinstance(stream, trio.SocketStream):
-        with suppress(OSError):  # closed, or not TCP
-            return stream.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
-    return b""
