@@ -108,23 +108,72 @@ async def test_a_newcomer_with_the_first_store_receives_the_keys_once(
         assert lines.bytes_sent < 1.2 * KEYS * VALUE_BYTES
 
 
-@pytest.mark.parametrize(("mbit", "outdated"), [(0.25, KEYS), (0.1, KEYS), (0.25, 10)])
-async def test_a_member_with_an_outdated_store_receives_the_changes_once(
-    gossip_network, monkeypatch, mbit, outdated
+async def save_keys(network, name, count):
+    """Run a member alone, and leave its keys in ``gossip.db`` on its host."""
+    async with network.cluster(name, store="gossip.db") as member:
+        fill(member, count, VALUE_BYTES)
+        await trio.sleep(5)  # until the keys are saved
+
+
+async def wait_for_first_chunk(member):
+    with trio.fail_after(30):
+        while not any(item.key.startswith("a/") for item in member.shared.items()):
+            await trio.sleep(0.1)
+
+
+async def test_keys_that_only_the_newcomer_has_do_not_wait_for_the_end_of_its_fetch(
+    gossip_network, monkeypatch
 ):
     lines = slow_lines(monkeypatch)
-    async with gossip_network.clusters("a", "b") as (a, _):
-        fill(a, KEYS, VALUE_BYTES - 1)
-        async with gossip_network.cluster("new", join="a", store="new.db") as new:
-            await wait_for_keys(new)
-            await trio.sleep(5)  # until the keys are saved
-        fill(a, outdated, VALUE_BYTES)
-        await slow_down(gossip_network, lines, mbit)
-        async with gossip_network.cluster("new", join="a", store="new.db") as new:
-            await wait_for_keys(new)
-            assert new.shared.items() == a.shared.items()
-            await trio.sleep(30)
-            assert lines.bytes_sent < 1.2 * outdated * VALUE_BYTES
+    async with gossip_network.cluster("a") as a, gossip_network.cluster("new") as new:
+        fill(a, KEYS, VALUE_BYTES)
+        await slow_down(gossip_network, lines, 1)
+        fill(new, 2, VALUE_BYTES)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(new.join, [a.local.address])
+            await wait_for_first_chunk(new)
+            assert len(a.shared.items()) == KEYS + 2
+
+
+async def test_a_long_value_that_is_written_during_the_fetch_is_there_at_readiness(
+    gossip_network, monkeypatch
+):
+    lines = slow_lines(monkeypatch)
+    async with gossip_network.cluster("a") as a:
+        a.shared.set("early", b"v")
+        async with gossip_network.cluster("new", join="a", store="gossip.db"):
+            await trio.sleep(5)  # until the key is saved
+        fill(a, KEYS, VALUE_BYTES)
+        await slow_down(gossip_network, lines, 1)
+        async with gossip_network.cluster("new", join="a", store="gossip.db") as new:
+            await wait_for_first_chunk(new)
+            a.shared.set("late", bytes(VALUE_BYTES))
+            await new.wait_ready()
+            assert new.shared.get("late") is not None
+
+
+async def test_a_writer_is_warned_of_long_values_in_a_store_that_it_has_replaced(gossip_network):
+    await save_keys(gossip_network, "old", 3)
+    async with gossip_network.cluster("a") as a:
+        for number in range(3):
+            a.shared.set(f"old/{number}", b"default")
+        await trio.sleep(5)
+        async with gossip_network.cluster("old", join="a", store="gossip.db"):
+            await trio.sleep(5)
+            assert counter(a, "state_replaced_unseen") == 3
+
+
+async def test_a_foreign_store_names_only_its_own_keys_if_a_lone_member_joins_it(
+    gossip_network, caplog
+):
+    await save_keys(gossip_network, "foreign", 1)
+    async with gossip_network.cluster("a", store="gossip.db") as a:
+        fill(a, 1)
+        await trio.sleep(5)
+        async with gossip_network.cluster("foreign", store="gossip.db") as foreign:
+            await a.join([foreign.local.address])
+            await trio.sleep(5)
+    assert "its shared keys ('foreign/0')" in caplog.text
 
 
 @pytest.mark.parametrize(("is_older", "chunks"), [(False, 1), (True, 2)])
