@@ -15,7 +15,7 @@ import trio
 
 from trio_gossip._process.poller import current_poller
 from trio_gossip._runtime.bursts import BURST_BYTES, BurstStream, as_burst_stream
-from trio_gossip._runtime.tcp_info import count_received_bytes
+from trio_gossip._runtime.tcp_info import count_arrivals
 from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip.codec import DecodeError, NativeCodec
 from trio_gossip.codec.messages import ServiceRequest
@@ -161,7 +161,7 @@ class Pump:
     def _progress(self, stream: trio.abc.Stream) -> int:
         """Return a number that grows while data arrives."""
         # A read returns only whole encrypted records, each of which takes seconds on a slow line.
-        return self.reads + count_received_bytes(stream)
+        return self.reads + count_arrivals(stream)
 
     async def run(self, stream: trio.abc.Stream, opening: bytes, patience: float) -> str:
         """Run until the stream ends, and return the reason. The stream is not closed.

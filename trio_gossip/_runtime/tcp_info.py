@@ -11,6 +11,7 @@ from typing import Final
 import trio
 
 _BYTES_RECEIVED: Final = Struct("=128x Q")
+_PACKETS_OUT_OF_ORDER: Final = Struct("=224x I")  # from Linux 5.4
 
 
 def read_tcp_info(stream: trio.abc.Stream, layout: Struct) -> tuple[int, ...] | None:
@@ -27,7 +28,12 @@ def read_tcp_info(stream: trio.abc.Stream, layout: Struct) -> tuple[int, ...] | 
     return layout.unpack(info)
 
 
-def count_received_bytes(stream: trio.abc.Stream) -> int:
-    """Return the number of bytes that TCP has received in order, or 0 if it is unknown."""
-    fields = read_tcp_info(stream, _BYTES_RECEIVED)
-    return 0 if fields is None else fields[0]
+def count_arrivals(stream: trio.abc.Stream) -> int:
+    """Return a number that grows while TCP receives new data, or 0 if that is unknown.
+
+    Duplicates do not count, because they keep arriving in an outage of only the other direction.
+    """
+    (in_order,) = read_tcp_info(stream, _BYTES_RECEIVED) or (0,)
+    # The bytes stand still until a lost segment is resent, although later ones arrive.
+    (out_of_order,) = read_tcp_info(stream, _PACKETS_OUT_OF_ORDER) or (0,)
+    return in_order + out_of_order
