@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-import attrs
 import trio
 
 from trio_gossip._model.errors import AnswerError
 from trio_gossip._runtime.exceptions import raise_unwrapped
 from trio_gossip._runtime.replicas.peers import STEP_SECONDS, UnreachedError
 from trio_gossip._util.nursery import ProtectedNursery
-from trio_gossip.services._replicas.search import Goal
+from trio_gossip.services._replicas.loading import LoadAttempt, Loaded, Unknown
+from trio_gossip.services._replicas.search import Goal, Search
 
 if TYPE_CHECKING:
     from trio_gossip._runtime.readiness import Readiness
@@ -23,20 +23,6 @@ STALL_SECONDS: Final = 10.0
 
 _EAGER_SECONDS: Final = 10.0
 """Seconds after which a member that still cannot load searches only once a second."""
-
-
-@attrs.frozen
-class Loaded:
-    """The result of loading.
-
-    Attributes:
-        holder: The member whose state was merged, or None if nobody had one.
-        unsent: This member's snapshot from before the merge, if it may add to the holder's state.
-            It is usually far smaller than the merged one.
-    """
-
-    holder: str | None
-    unsent: bytes | None = None
 
 
 class Loader:
@@ -63,47 +49,42 @@ class Loader:
         await self._program.snapshot()  # a mistake should show on the first member too
         self.obstacle = self._readiness.cause or "not every member has responded"
         eager_until = trio.current_time() + _EAGER_SECONDS
-        while (loaded := await self._try_holders()) is None:
+        while True:
+            outcome = await self._try_holders()
+            if isinstance(outcome, Loaded):
+                return outcome
+            self.obstacle = outcome.reason
             is_eager = trio.current_time() < eager_until
             await trio.sleep(STEP_SECONDS if is_eager else 1.0)
-        return loaded
 
-    async def _try_holders(self) -> Loaded | None:
-        """Give each holder one attempt, and return None if the outcome is still unknown."""
-        # Read first: a member that is not ready may not know all its peers yet.
-        doubt = self._readiness.cause
-        failure = None
-        tried = set[str]()
+    async def _try_holders(self) -> Loaded | Unknown:
+        """Pull from one holder after another, until a snapshot arrives or no holder is left."""
+        attempt = LoadAttempt(self._readiness.cause)
         while True:
-            search = await self._peers.search(self._untried(tried), Goal.ANY_HOLDER)
+            search = await self._search(attempt)
             holder = search.found
             if holder is None:
-                break
-            tried.add(holder)
+                return attempt.conclude(search, self._peers.ranked(), self._readiness.cause)
+            attempt.on_pull(holder)
             self.obstacle = f"the snapshot of {holder} has not arrived"
             ours = await self._program.snapshot()
             try:
-                theirs = await self._pull(holder, ours, tried)
+                theirs = await self._pull(holder, ours, attempt)
             except UnreachedError as error:
-                doubt = str(error)
+                attempt.on_unreached(str(error))
             except AnswerError as error:
-                failure = error
+                attempt.on_failure(error)
             else:
                 return await self._merge(holder, ours, theirs)
 
-        doubt = doubt or self._readiness.cause or search.doubt(self._untried(tried))
-        if doubt is not None:
-            self.obstacle = doubt if failure is None else f"{doubt}; {failure}"
-            return None
-        if failure is not None:
-            raise failure
-        return Loaded(None)
+    async def _search(self, attempt: LoadAttempt) -> Search:
+        return await self._peers.search(attempt.untried(self._peers.ranked()), Goal.ANY_HOLDER)
 
-    async def _pull(self, holder: str, ours: bytes, tried: set[str]) -> bytes | None:
+    async def _pull(self, holder: str, ours: bytes, attempt: LoadAttempt) -> bytes | None:
         """Pull a snapshot, however slowly it arrives, unless it stalls and there is a choice."""
         try:
             async with ProtectedNursery() as nursery:
-                nursery.start_soon(self._cancel_if_stalled, nursery.cancel_scope, holder, tried)
+                nursery.start_soon(self._cancel_if_stalled, nursery.cancel_scope, holder, attempt)
                 theirs = await self._peers.pull(holder, ours)
                 nursery.cancel_scope.cancel()
                 return theirs
@@ -112,17 +93,14 @@ class Loader:
         raise UnreachedError(f"{holder} has stopped responding")
 
     async def _cancel_if_stalled(
-        self, pull: trio.CancelScope, holder: str, tried: set[str]
+        self, pull: trio.CancelScope, holder: str, attempt: LoadAttempt
     ) -> None:
         # The last holder is never given up, so a state whose snapshots are all slow still loads.
         while not pull.cancel_called:
             await self._peers.wait_stalled(holder, STALL_SECONDS)
-            search = await self._peers.search(self._untried(tried), Goal.ANY_HOLDER)
+            search = await self._search(attempt)
             if search.found is not None:
                 pull.cancel()
-
-    def _untried(self, tried: set[str]) -> list[str]:
-        return [peer for peer in self._peers.ranked() if peer not in tried]
 
     async def _merge(self, holder: str, ours: bytes, theirs: bytes | None) -> Loaded:
         if theirs is None:

@@ -15,10 +15,10 @@ from trio_gossip.services._replicas.search import NoStatus, Search
 from trio_gossip.services._replicas.wire import Verb, announcement_topic
 
 if TYPE_CHECKING:
-    from trio_gossip._runtime.replicas.loader import Loaded
     from trio_gossip._runtime.replicas.peers import Peers
     from trio_gossip._runtime.replicas.program import Program
     from trio_gossip._runtime.topics.hub import Hub
+    from trio_gossip.services._replicas.loading import Loaded
     from trio_gossip.services._replicas.repairs import Exchange, Repairs
 
 GREETINGS_MAX: Final = 10

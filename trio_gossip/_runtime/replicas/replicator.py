@@ -13,9 +13,10 @@ from trio_gossip._model.errors import CallTimeoutError
 from trio_gossip._model.events import MemberJoined
 from trio_gossip._model.topics import Gap, TopicMessage
 from trio_gossip._runtime.replicas.hand_over import HandOver
-from trio_gossip._runtime.replicas.loader import Loaded, Loader
+from trio_gossip._runtime.replicas.loader import Loader
 from trio_gossip._runtime.replicas.repairer import Repairer
 from trio_gossip._runtime.topics.gateway import UNREAD_BYTES_DEFAULT
+from trio_gossip.services._replicas.loading import Loaded
 from trio_gossip.services._replicas.repairs import Repairs
 from trio_gossip.services._replicas.wire import (
     Status,

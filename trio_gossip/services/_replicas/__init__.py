@@ -1,5 +1,6 @@
 """The sans-IO side of ``cluster.replicate``: deltas travel on a topic, and snapshots in calls.
 
 ``wire.py`` has the names and payloads. ``search.py`` chooses a peer from the responses to a search.
+``loading.py`` decides whether a member that has obtained no snapshot may start without one.
 ``repairs.py`` decides when a holder exchanges snapshots, with whom, and what it announces.
 """
