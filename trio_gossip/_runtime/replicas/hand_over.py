@@ -9,7 +9,7 @@ import trio
 from trio_gossip._model.errors import AnswerError
 from trio_gossip._runtime.replicas.peers import STEP_SECONDS, UnreachedError
 from trio_gossip.services._replicas.search import Goal
-from trio_gossip.services._replicas.wire import Verb
+from trio_gossip.services._replicas.wire import Status, Verb
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -25,20 +25,29 @@ class HandOver:
     """An output of the drain, which limits its time, and names the replica if that runs out."""
 
     def __init__(
-        self, program: Program, peers: Peers, draining: Draining, is_loaded: Callable[[], bool]
+        self, program: Program, peers: Peers, draining: Draining, status: Callable[[], Status]
     ) -> None:
         self._program = program
         self._peers = peers
         self._draining = draining
-        self._is_loaded = is_loaded
+        self._status = status
         self._is_owed = True
-        draining.add_output(program.label, lambda: 1 if self._is_owed else 0, self._flush)
+        draining.add_output(program.label, self._count_owed, self._flush)
         draining.add_listener(self._on_drain)
+
+    @property
+    def _is_abandoned(self) -> bool:
+        return self._status() is Status.ABSENT
+
+    def _count_owed(self) -> int:
+        return 1 if self._is_owed and not self._is_abandoned else 0
 
     def _on_drain(self, _has_begun: bool) -> None:
         self._is_owed = True  # a member that rejoins has to hand over again
 
     async def _flush(self) -> None:
+        if self._is_abandoned:
+            return
         # A long drain also flushes halfway, and the program may write after that.
         is_last = self._draining.has_begun and not self._draining.is_working
         try:
@@ -74,7 +83,7 @@ class HandOver:
         return False
 
     async def _give(self, heir: str) -> None:
-        if self._is_loaded():
+        if self._status() is Status.HOLDING:
             compare = Verb.OFFER
             push = Verb.HAND_OVER
         else:  # this may be only a part of the state, so the heir has to go on loading

@@ -118,11 +118,11 @@ class Replicator:
         try:
             await self._wait_loaded(math.inf if seconds is None else seconds, is_required)
         except BaseException:  # even if it has just loaded, since the program gets no `Replica`
-            self._abandon()
+            self.abandon()
             raise
         self._host.nursery.start_soon(self._read_topics)
         # It registers with the drain, which keeps it alive.
-        HandOver(self._program, self._peers, self._draining, lambda: self.is_loaded)
+        HandOver(self._program, self._peers, self._draining, lambda: _STATUSES[self.phase])
 
     async def _wait_loaded(self, seconds: float, is_required: bool) -> None:
         with trio.move_on_after(seconds):
@@ -145,8 +145,8 @@ class Replicator:
             self._started.set()
             self._loading.cancel()
 
-    def _abandon(self, error: Exception | None = None) -> None:
-        """Give the replica up, and have the call of ``replicate`` raise ``error``."""
+    def abandon(self, error: Exception | None = None) -> None:
+        """Give up a replica that the program has not received. A waiting call raises ``error``."""
         self.phase = Phase.ABANDONED
         self._error = error
         self._started.set()
@@ -158,7 +158,7 @@ class Replicator:
     def _on_error(self, what: str, error: Exception) -> None:
         """Raise an error from the call of ``replicate``, or report it if that has returned."""
         if self.phase is Phase.STARTING:
-            self._abandon(error)
+            self.abandon(error)
         else:
             self._program.report_failure(what, error)
 
@@ -266,9 +266,10 @@ class Replicator:
 
     def _on_received(self, peer: str, verb: Verb) -> None:
         """Record that this member has all of a peer's state."""
-        if not self.is_loaded:  # only a member that stops turns to one that loads
+        is_hand_over = verb in (Verb.OFFER, Verb.HAND_OVER)
+        if is_hand_over or not self.is_loaded:  # only a member that stops turns to one that loads
             self._heir_of = peer
-        if verb in (Verb.OFFER, Verb.HAND_OVER):
+        if is_hand_over:
             self._set_loaded(peer)
 
     def _pass_on(self, leaver: str) -> None:
