@@ -12,6 +12,7 @@ VOTERS = ["v1", "v2", "v3"]
 STEPS = 6
 HOLDERS_MIN = 3
 HOLDERS_MAX = 6
+CLOCK_ERRORS = [-86400, -90, 0, 90, 86400]
 BOUND = 30
 """Virtual seconds within which a start or a repair must end, once the membership agrees."""
 
@@ -28,6 +29,7 @@ class History:
         self.site = site
         self.network = site.network
         self.rng = random.Random(site.network.seed)
+        self.clock_rng = random.Random(f"clocks {site.network.seed}")
         self.numbers = itertools.count()
         self.bystanders = site.settings.get("quorum", ["plain"])
         self.holders = []
@@ -44,8 +46,16 @@ class History:
             writer.write(word)
             self.owed.add(word)
 
+    def set_clock(self, name):
+        """Make a host's wall clock wrong, or correct it, in the histories with an odd seed."""
+        if self.network.seed % 2 == 1:
+            self.network.set_clock(name, self.clock_rng.choice(CLOCK_ERRORS))
+
     async def start(self, count):
         names = [f"m{next(self.numbers)}" for _ in range(count)]
+        for name in names:
+            self.network.add_host(name)
+            self.set_clock(name)
         return [await self.site.open(name, replicates=True) for name in names]
 
     async def expect_loaded(self, newcomers):
@@ -125,6 +135,16 @@ class History:
             if self.rng.random() < 0.5:
                 await self.stop(writer)
 
+    async def pause_during_start(self):
+        """Pause a newcomer, or a holder from which it may be loading."""
+        (newcomer,) = await self.start(1)
+        holder, writer = self.rng.sample(self.holders, 2)
+        await self.site.sleep(self.rng.uniform(0, 0.3))
+        with self.network.pause(self.rng.choice([newcomer, holder]).name):
+            self.write(writer)
+            await self.site.sleep(self.rng.choice([1, 6, 30]))
+        await self.expect_loaded([newcomer])
+
     async def leave_and_join(self):
         absent, writer = self.rng.sample(self.holders, 2)
         self.write(absent)
@@ -146,7 +166,8 @@ class History:
         if len(self.holders) >= HOLDERS_MAX:
             return self.shrink
         deploys = [self.grow, self.shrink, self.roll, self.replace_all, self.leave_and_join]
-        return self.rng.choice([*deploys, self.crash_in_mid_publish, self.partition, self.pause])
+        faults = [self.crash_in_mid_publish, self.partition, self.pause, self.pause_during_start]
+        return self.rng.choice([*deploys, *faults])
 
     async def run(self):
         self.network.set_faults(latency=self.rng.choice([0.0005, 0.04, (0.001, 0.03)]))
@@ -156,6 +177,7 @@ class History:
         for _ in range(STEPS):
             step = self.choose_step()
             self.played.append(step.__name__)
+            self.set_clock(self.clock_rng.choice(self.holders).name)
             await step()
             await self.network.wait_agreed(within=120)
             await self.site.until(lambda: not any(self.missing().values()), BOUND, self.describe)
