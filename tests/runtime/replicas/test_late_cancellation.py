@@ -50,6 +50,7 @@ def test_the_drain_ignores_the_replica(monkeypatch, caplog):
         a = Process("a")
         async with open_member("a", bind="127.0.0.1:0") as a.cluster:
             await time_out_late(a, monkeypatch)
+            await a.replicate("other")  # a drain that owes nothing flushes nothing
 
     asyncio.run(main())
     assert replica_warnings(caplog) == []
