@@ -159,6 +159,37 @@ def test_readiness_of_twins_at_two_seeds_does_not_flap(seed):
     network.run(play, network)
 
 
+@pytest.mark.parametrize("ending", ["crash", "leave"])
+def test_twins_that_both_lost_say_so_until_one_stops(ending, caplog):
+    async def play(network):
+        async with trio.open_nursery() as nursery:
+            members, scopes = await start_twins(network, nursery, "ab")
+            assert members["a"].member("web").address != members["b"].member("web").address
+            for seed in "ab":
+                members[seed].expiring("revoked", ttl=3600).set_json(seed, True)
+            await trio.sleep(60)
+            for twin, other in ("xy", "yx"):
+                assert not members[twin].is_ready
+                kind, advice = members[twin].trouble()
+                assert kind == "refused"
+                assert f"{other}:7946 has this member's name" in advice
+            assert "the name web is used at both" in caplog.text
+
+            if ending == "leave":
+                await members["x"].leave()
+            scopes["x"].cancel()
+            with trio.fail_after(60):
+                await members["y"].wait_ready()
+            revoked = members["y"].expiring("revoked", ttl=3600)
+            assert revoked.get("a")
+            assert revoked.get("b")
+            assert members["y"].trouble() is None
+            nursery.cancel_scope.cancel()
+
+    network = GossipNetwork(5)  # a seed with which a and b keep different twins
+    network.run(play, network)
+
+
 def test_loser_cannot_flush():
     async def play(network):
         async with trio.open_nursery() as nursery:
