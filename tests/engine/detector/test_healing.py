@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from tests.engine.bench import alive
+from tests.engine.bench import address_of, alive
 from tests.engine.detecting import (
     OTHERS,
     REFUSED,
@@ -51,6 +51,34 @@ def test_the_verdict_of_an_accuser_that_was_away_only_starts_a_probe(absence):
     nack(bench, last_ping(bench, "x").sequence)
     bench.wait(ROUND)
     assert bench.state("x") is MemberState.SUSPECT
+
+
+def add_worker(bench, name, beside):
+    bench.receive("c", alive(name, address=beside._replace(port=beside.port + 1)))
+
+
+@pytest.mark.parametrize("absence", ABSENCES)
+@pytest.mark.parametrize(("host", "state"), [("a", MemberState.ALIVE), ("d", MemberState.FAILED)])
+def test_the_doubt_extends_only_to_the_workers_of_the_same_host(absence, host, state):
+    bench = with_accuser(absence)
+    add_worker(bench, "worker", beside=address_of(host))
+    bench.receive("c", Dead(1, "x", "worker"))
+    assert bench.state("x") is state
+
+
+def test_a_suspect_casts_no_doubt_on_its_own_accuser():
+    bench = with_accuser("suspect")
+    add_worker(bench, "worker", beside=address_of("a"))
+    bench.receive("c", Dead(1, "a", "worker"))
+    assert bench.state("a") is MemberState.FAILED
+
+
+def test_a_failure_on_the_own_host_casts_no_doubt_on_its_workers():
+    bench = watching("x", *OTHERS)
+    add_worker(bench, "first", beside=bench.engine.local.address)
+    add_worker(bench, "second", beside=bench.engine.member("first").address)
+    bench.receive("c", Dead(1, "first", "b"), Dead(1, "x", "second"))
+    assert bench.state("x") is MemberState.FAILED
 
 
 def test_the_verdict_of_a_reaped_accuser_is_doubted():

@@ -31,7 +31,26 @@ class RecentAbsences:
         """Remember a suspect, which may have reached verdicts before anybody declared it failed."""
         self._suspected_until.put(name, self._context.now, BACK_MAX)
 
-    def was_away(self, name: str) -> bool:
+    def is_doubtful(self, accuser: str, accused: str) -> bool:
+        """Return whether an accuser was away, or another worker of its host was.
+
+        A host is cut off as a whole, but a short outage can end before each worker was probed.
+        """
+        neighbours = self._remote_neighbours(accuser) - {accused}
+        return self._was_away(accuser) or any(map(self._was_away, neighbours))
+
+    def _remote_neighbours(self, name: str) -> set[str]:
+        """Return the members of a member's host. None count if this member shares that host."""
+        context = self._context
+        entry = context.table.get(name)
+        if entry is None:
+            return set()
+        host = entry.member.address.host
+        if host == context.me.member.address.host:  # no partition can come between them
+            return set()
+        return {other.member.name for other in context.table if other.member.address.host == host}
+
+    def _was_away(self, name: str) -> bool:
         """Return whether a member is suspect or failed, or was in the last ``AWAY_SECONDS``."""
         context = self._context
         entry = context.table.get(name)
