@@ -110,6 +110,23 @@ def test_founders_serve_calls_while_they_wait(call, names, are_seeds_silent):
     net.run(main)
 
 
+@pytest.mark.parametrize(("scope", "waits"), [("state", False), ("shared", True)])
+def test_only_a_shared_write_delays_the_leave(scope, waits):
+    net = GossipNetwork(1)
+
+    async def main():
+        for host in (OWN, *GONE):
+            net.add_host(host)
+        net.set_name("pods", *GONE)
+        async with net.programs(serve, "new", host=OWN) as (member,):
+            getattr(member, scope).set("load", b"1")
+            start = net.now
+            await member.leave()
+            assert (net.now - start > 1) is waits
+
+    net.run(main)
+
+
 def test_readiness_waits_once_and_the_log_says_why(caplog):
     assert 29 < measure(GONE)["ready"] < 31
     assert caplog.text.count("may be out of date") == 1
