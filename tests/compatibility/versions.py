@@ -21,6 +21,7 @@ COMMITS = {
     "0.8": "eeae6e232cb4c249fb03f41647693e3346d1e0e6",
     "0.9": "fb36acd7bb5058a0b51980e01a693e6132a6a5d7",
     "0.10": "6465ad2e986fbdc15af3b4092243daac6849437d",
+    "0.11": "f475d6d3a9356b76716911b12dede084852488ab",
 }
 """The commit of each version, oldest first. A version gets its row when work on the next begins.
 
