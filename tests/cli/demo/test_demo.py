@@ -153,13 +153,13 @@ async def test_a_demo_in_which_one_line_is_missing_fails_and_names_it(
     found = await steps(FakeAgents(suppress))
     assert description in " | ".join(found["problem"])
     assert found["summary"][0]["passed"] is False
-    assert trio.current_time() <= 60  # virtual seconds; the clock starts at 0
+    assert trio.current_time() <= 180  # virtual seconds; the clock starts at 0
 
 
 async def test_the_demo_fails_if_the_restarted_member_does_not_see_its_peers(autojump_clock):
     sees = line("node-2", "member_joined", "node-3")
     agents = FakeAgents(lambda seen: sees(seen) and ("kill", "node-2") in agents.calls)
-    assert (await steps(agents))["problem"] == ["not observed within 9 s: node-2 sees node-3"]
+    assert (await steps(agents))["problem"] == ["not observed within 129 s: node-2 sees node-3"]
 
 
 @pytest.mark.parametrize(
@@ -206,6 +206,32 @@ async def test_an_agent_that_ends_by_itself_fails_the_demo_at_once(autojump_cloc
     assert found["problem"] == ["node-1 exited unexpectedly with code 2"]
     assert found["note"] == ["cannot bind"]
     assert trio.current_time() < LIMITS["lan"].gather
+
+
+async def test_an_agent_that_ends_at_its_restart_fails_the_demo_at_once(autojump_clock):
+    class BrokenLater(FakeAgents):
+        async def start(self, name: str, seeds=()) -> None:
+            if ("kill", name) in self.calls:
+                self.emit(name, ENDED, code=2)
+            else:
+                await super().start(name, seeds)
+
+    found = await steps(BrokenLater())
+    assert found["problem"] == ["node-2 exited unexpectedly with code 2"]
+    assert trio.current_time() < LIMITS["lan"].come_back
+
+
+async def test_the_demo_waits_for_agents_that_start_slowly(autojump_clock, nursery):
+    class Slow(FakeAgents):
+        async def start(self, name: str, seeds=()) -> None:
+            nursery.start_soon(self.start_after_imports, name, seeds)
+
+        async def start_after_imports(self, name: str, seeds) -> None:
+            await trio.sleep(60)
+            await super().start(name, seeds)
+
+    (summary,) = (await steps(Slow()))["summary"]
+    assert (summary["passed"], summary["problems"]) == (True, [])
 
 
 def test_an_event_of_the_old_incarnation_does_not_count_as_a_rejoin():
