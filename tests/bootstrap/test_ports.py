@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from tests.transports.sockets.helpers import needs_ipv6
+from tests.kernel import needs_ipv6
 from trio_gossip import Config, JoinError, NameTakenError, open_member
 from trio_gossip._model.addresses import Address
 from trio_gossip_transports import Key, Keyring

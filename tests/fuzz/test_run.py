@@ -124,7 +124,9 @@ def test_the_meter_records_the_longest_call_and_propagates_errors(monkeypatch):
 
 
 @pytest.mark.parametrize("target", TARGETS)
-def test_every_target_is_timed_and_executes_library_code(target):
+def test_every_target_is_timed_and_executes_library_code(target, monkeypatch):
+    # A real CPU clock can stand still for a whole call: gVisor's advances in steps of 10 ms.
+    monkeypatch.setattr("time.process_time_ns", count().__next__)
     timed.read()
     assert steps_of(target, b"\x01\x01\x00\x03abc")
     assert timed.read() > 0

@@ -5,9 +5,10 @@ from contextlib import AsyncExitStack, asynccontextmanager
 import pytest
 import trio
 
+from tests.kernel import needs_ipv6
 from tests.transports.encrypted_helpers import K1
 from tests.transports.example_wrapper import BlocklistTransport
-from tests.transports.sockets.helpers import LOOPBACK, needs_ipv6
+from tests.transports.sockets.helpers import LOOPBACK
 from tests.transports.tls_helpers import named, over
 from trio_gossip.testing import TransportContract
 from trio_gossip.testing.contract.base import rule

@@ -9,6 +9,7 @@ import trio
 
 from tests.cli.processes import PATIENCE, agent, run
 from tests.compatibility.versions import current_version
+from tests.kernel import HAS_IPV6
 from tests.web.live_page import HERE, TOKEN, ask, browser, shows
 from trio_gossip import Config, ContactLost, open_member, serve_cluster
 from trio_gossip._model.addresses import Address
@@ -279,8 +280,9 @@ def test_the_ipv6_wildcard_address_listens_on_both_families(monkeypatch):
     monkeypatch.setenv("TRIO_GOSSIP_HTTP_TOKEN", TOKEN)
     web = Web(Address("::", 0))
     web.listen()
+    hosts = ["127.0.0.1", "::1"] if HAS_IPV6 else ["127.0.0.1"]
     with web._listening as listening:
-        for host in ["127.0.0.1", "::1"][: 1 + socket.has_dualstack_ipv6()]:
+        for host in hosts:
             socket.create_connection((host, listening.getsockname()[1])).close()
 
 

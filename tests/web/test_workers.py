@@ -1,7 +1,6 @@
 """Processes that share an HTTP address are all scraped through it."""
 
 import signal
-import socket
 import struct
 import subprocess
 import sys
@@ -12,6 +11,7 @@ import pytest
 import trio
 from prometheus_client.parser import text_string_to_metric_families
 
+from tests.kernel import needs_ipv6
 from tests.web.workers import TOKEN, _settings, attach, request_of, scrape, wait_for, worker  # noqa: F401 - _settings is a fixture
 from trio_gossip.web import _serve, _workers
 from trio_gossip.web._exposition import merge
@@ -57,11 +57,9 @@ with start_member("a", "127.0.0.1:0", http=sys.argv[1]):
 """
 
 
-@pytest.fixture(params=["127.0.0.1", "[::1]"])
+@pytest.fixture(params=["127.0.0.1", pytest.param("[::1]", marks=needs_ipv6)])
 def serving(request):
     """Run member ``a`` in a process of its own; yield the process and its HTTP address."""
-    if ":" in request.param and not socket.has_dualstack_ipv6():
-        pytest.skip("no IPv6")
     command = [sys.executable, "-c", SERVING, f"{request.param}:0"]
     with subprocess.Popen(command, stdin=PIPE, stdout=PIPE, text=True) as process:
         try:

@@ -1,25 +1,12 @@
 """Helpers for tests on real sockets: error injection, and receiving with a timeout."""
 
-import socket
 import sys
-from contextlib import closing
 
 import pytest
 import trio
 
 LOOPBACK = "127.0.0.1"
 
-
-def _has_ipv6():
-    try:
-        with closing(socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)) as sock:
-            sock.bind(("::1", 0))
-    except OSError:
-        return False
-    return True
-
-
-needs_ipv6 = pytest.mark.skipif(not _has_ipv6(), reason="this host has no IPv6 loopback")
 needs_linux = pytest.mark.skipif(sys.platform != "linux", reason="requires Linux")
 
 

@@ -6,7 +6,8 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from tests.transports.sockets.helpers import LOOPBACK, needs_ipv6, needs_linux, receive
+from tests.kernel import needs_icmp_errors, needs_ipv6, needs_port_sharing
+from tests.transports.sockets.helpers import LOOPBACK, needs_linux, receive
 from trio_gossip._model.addresses import Address
 from trio_gossip_transports import open_socket_transport
 
@@ -24,6 +25,7 @@ async def accept_and_close(transport):
     await stream.aclose()
 
 
+@needs_port_sharing
 @pytest.mark.parametrize("host", [LOOPBACK, "::1"])
 async def test_calls_that_are_waiting_continue_on_both_families(ours, host):
     target, size = Address(host, ours.local_address.port), ours.statistics().receive_buffer
@@ -42,6 +44,7 @@ async def test_calls_that_are_waiting_continue_on_both_families(ours, host):
     assert ours.statistics().receive_buffer >= size
 
 
+@needs_port_sharing
 async def test_open_streams_stay_open(ours):
     async with await open_socket_transport(LOOPBACK, 0) as peer:
         theirs = await peer.open_stream(Address(LOOPBACK, ours.local_address.port))
@@ -53,6 +56,7 @@ async def test_open_streams_stay_open(ours):
 
 
 @needs_linux
+@needs_port_sharing
 @pytest.mark.parametrize("kind", [socket.SOCK_DGRAM, socket.SOCK_STREAM])
 async def test_the_port_is_not_shared_afterwards(ours, kind):
     ours._add_ipv6()
@@ -62,7 +66,8 @@ async def test_the_port_is_not_shared_afterwards(ours, kind):
             other.bind((LOOPBACK, ours.local_address.port))
 
 
-@needs_linux
+@needs_port_sharing
+@needs_icmp_errors
 async def test_closed_ports_are_still_reported(ours):
     async with await open_socket_transport("::1", 0) as gone:
         ours._add_ipv6()

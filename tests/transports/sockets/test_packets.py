@@ -9,7 +9,8 @@ import pytest
 import trio
 import trio.testing
 
-from tests.transports.sockets.helpers import LOOPBACK, connect, make_flaky, needs_ipv6, receive
+from tests.kernel import needs_ipv6
+from tests.transports.sockets.helpers import LOOPBACK, connect, make_flaky, receive
 from trio_gossip._model.addresses import Address
 from trio_gossip_transports import open_socket_transport
 from trio_gossip_transports._sockets import addresses

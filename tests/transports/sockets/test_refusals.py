@@ -9,7 +9,8 @@ from contextlib import closing
 import pytest
 import trio
 
-from tests.transports.sockets.helpers import LOOPBACK, make_flaky, needs_ipv6, needs_linux, receive
+from tests.kernel import needs_icmp_errors, needs_ipv6
+from tests.transports.sockets.helpers import LOOPBACK, make_flaky, needs_linux, receive
 from trio_gossip._model.addresses import Address
 from trio_gossip.transport import Refused
 from trio_gossip_transports import open_socket_transport
@@ -27,7 +28,7 @@ async def closed_port():
     return await closed_address(LOOPBACK)
 
 
-@needs_linux
+@needs_icmp_errors
 @pytest.mark.parametrize(
     ("host", "bound"),
     [
@@ -54,7 +55,7 @@ async def test_a_refused_packet_wakes_the_receiver_once_and_names_its_target(hos
         assert scope.cancelled_caught
 
 
-@needs_linux
+@needs_icmp_errors
 async def test_interleaved_refusals_and_packets_are_both_received(here, closed_port):
     received = refused = 0
     for _ in range(100):
@@ -68,7 +69,7 @@ async def test_interleaved_refusals_and_packets_are_both_received(here, closed_p
     assert here.statistics().packets_sent == 200
 
 
-@needs_linux
+@needs_icmp_errors
 async def test_a_refusal_consumed_by_a_later_send_is_reported_with_the_next_packets(
     here, closed_port
 ):
