@@ -50,7 +50,7 @@ help:
 	@echo "  make test-free-threaded  on Python without a GIL"
 	@echo "make peers      test against Go members and Prometheus, installing them if needed (Debian)"
 	@echo "make windows    run the portable tests and main paths on Windows Python under Wine (needs wine64 and micromamba)"
-	@echo "make platforms  run the deployment recipes on Docker and Kubernetes (Debian, as root; ONLY=name)"
+	@echo "make platforms  run the deployment recipes on Docker and Kubernetes, and demo and test on gVisor (Debian, as root; ONLY=name)"
 	@echo "make seeds      simulate $(SEEDS) clusters with random faults (SEEDS=n)"
 	@echo "make soak       play histories, then clusters, with new seeds for $(MINUTES) minutes each (MINUTES=n)"
 	@echo "make soak-histories  play only the random histories: every test with the mark history"

@@ -12,6 +12,15 @@ debian() {  # without the packages' scripts, which would start daemons
     rm -r packages
 }
 
+mirror() {
+    apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p
+}
+
+apt_of_debian_13() {  # with package lists in the current folder, so that the host's stay as they are
+    apt-get -qq -o APT::Sandbox::User=root -o Dir::Cache="$PWD" -o Dir::State::Lists="$PWD/lists" \
+        -o Dir::Etc::SourceList="$PWD/sources.list" -o Dir::Etc::SourceParts=- "$@"
+}
+
 forge() {
     micromamba create -q -y --override-channels -c conda-forge -p "$cache/$1" "${@:2}"
 }
@@ -33,14 +42,20 @@ for part in "$@"; do
         rm -rf rootfs
         unshare --mount debian/usr/bin/mmdebstrap --quiet --mode=root --variant=apt \
             --skip=chroot/mount --dpkgopt=force-unsafe-io \
-            --include=python3-venv,python-is-python3,git,netbase trixie rootfs \
-            "$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p)"
+            --include=python3-venv,python-is-python3,git,netbase trixie rootfs "$(mirror)"
         ;;
     kubernetes-*)
         forge "$part" etcd coredns kubernetes-{server,node,client}="${part#*-}"
         ;;
     monitoring)
         debian prometheus
+        ;;
+    gvisor)  # Debian 12's runsc is from 2022.
+        rm -rf packages && mkdir -p packages/lists/partial
+        echo "deb $(mirror) trixie main" >packages/sources.list
+        (cd packages && apt_of_debian_13 update && apt_of_debian_13 download runsc)
+        dpkg -x packages/runsc_*.deb gvisor
+        rm -r packages
         ;;
     esac
     touch "$part.done"

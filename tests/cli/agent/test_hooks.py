@@ -69,8 +69,8 @@ async def test_a_command_that_hangs_is_killed(caplog, monkeypatch):
     ("command", "why"),
     [
         # A search of the PATH reports its first error, which an unreadable folder would cause.
-        # Kernels differ in their limit for one argument, but none takes 10 MB in all.
-        ([shutil.which("true"), *["x" * 100_000] * 100], "argument list too long"),
+        # Kernels differ in their limit and in its errno, but none takes 10 MB of arguments.
+        ([shutil.which("true"), *["x" * 100_000] * 100], "too long"),
         (["/no/such/command"], "no such file or directory"),
         (["sh", "-c", "exit 3"], "sh exited with code 3 (one)"),
     ],
