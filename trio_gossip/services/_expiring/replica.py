@@ -14,15 +14,14 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from hashlib import blake2b
-from heapq import heapify, heappop, heappush
+from functools import partial
 from typing import TYPE_CHECKING, Final, TypeAlias
 from zlib import crc32
 
 import attrs
 
 from trio_gossip._model.errors import LocalProtocolError
-from trio_gossip.engine._plane import SUM_MASK
+from trio_gossip.services._expiring.digests import Bucket
 from trio_gossip.services._expiring.room import Limits, Shortage, Unit
 from trio_gossip.services._expiring.rows import (
     HEAD,
@@ -33,6 +32,7 @@ from trio_gossip.services._expiring.rows import (
     value_of,
     value_size_of,
 )
+from trio_gossip.services._expiring.timers import Timers
 from trio_gossip.services._state.records import COUNTER_BITS, HybridClock
 from trio_gossip.services._state.store import ignore
 
@@ -47,8 +47,6 @@ follow in later steps, and cannot be read meanwhile.
 
 BUCKETS: Final = 1024
 """Number of buckets in a comparison of expiring maps. It is part of the wire format."""
-
-_HASH_BITS: Final = 64
 
 # The share of the two limits that may be filled by a local write, by a peer's row, and by a new key
 # from a peer whose clock is far ahead.
@@ -126,14 +124,8 @@ class Replica:
         self.shown: defaultdict[str, dict[str, bytes]] = defaultdict(dict)
         self.large: set[str] = set()
         self._clock = HybridClock(skew_ms)
-        self._terms: defaultdict[int, dict[str, int]] = defaultdict(dict)
-        """For each bucket and slot, the row's *term* in the sum that is the bucket's digest.
-
-        A term is ``keep_ms << _HASH_BITS | hash``. There is one for every row, and a single integer
-        takes less memory than a pair.
-        """
-        self._timers: list[tuple[int, str]] = []
-        """A heap of wall times, each with the slot whose row may then reach its next stage."""
+        self._buckets: defaultdict[int, Bucket] = defaultdict(partial(Bucket, self.rows))
+        self._timers = Timers()
         self._hidden_ms = 0
         """The latest deadline of a hidden row. An earlier wall time means a clock correction."""
         self._written: dict[str, bytes] = {}
@@ -260,39 +252,26 @@ class Replica:
     def _put(self, slot: str, held: bytes | None, row: bytes, now_ms: float) -> None:
         """Store a row in place of ``held``, and update the digest, the usage and the timers."""
         _stamp, deadline_ms, keep_ms, _, writer_end, value_end = HEAD.unpack_from(row)
-        self.rows[slot] = row
-        if value_end - writer_end > SMALL_VALUE_BYTES_MAX:
-            self.large.add(slot)
-        elif slot in self.large:
-            self.large.remove(slot)
-        row_hash = int.from_bytes(blake2b(row, digest_size=8).digest())
-        self._bucket(slot)[slot] = keep_ms << _HASH_BITS | row_hash
-
         if now_ms < deadline_ms:
             shown = row
             due_ms = deadline_ms
         else:
             shown = None
             due_ms = keep_ms + self.skew_ms
+        self._timers.fire_by(slot, due_ms)  # first, so that Ctrl-C leaves no row without a timer
+
+        self._bucket(slot).put(slot, row)
+        if value_end - writer_end > SMALL_VALUE_BYTES_MAX:
+            self.large.add(slot)
+        elif slot in self.large:
+            self.large.remove(slot)
         if held is None:
             self._account(slot, shown, 1, len(row))
         else:
             self._account(slot, shown, 0, len(row) - len(held))
 
-        heappush(self._timers, (due_ms, slot))
-        # Replaced rows leave their timers behind, which take memory and use up the steps of
-        # `collect`. A rebuild keeps the next stage of each row, so the numbers are tuning: the
-        # factor spreads its cost over as many writes as there are rows, and 64 spares small maps.
-        if len(self._timers) > 2 * len(self.rows) + 64:
-            self._rebuild_timers()
-
-    def _rebuild_timers(self) -> None:
-        timers = [(self._next_stage_ms(slot), slot) for slot in self.rows]
-        heapify(timers)
-        self._timers = timers  # last, because due_ms reads the heap without the lock
-
-    def _bucket(self, slot: str) -> dict[str, int]:
-        return self._terms[crc32(slot.encode()) % BUCKETS]
+    def _bucket(self, slot: str) -> Bucket:
+        return self._buckets[crc32(slot.encode()) % BUCKETS]
 
     def _account(self, slot: str, shown: bytes | None, more_records: int, more_bytes: int) -> None:
         """Set the row that watchers see in a slot, or None, and add to the usage of its map."""
@@ -369,10 +348,7 @@ class Replica:
     @property
     def due_ms(self) -> float:
         """Return the wall time at which :meth:`collect` is next due, or infinity."""
-        if not self._timers:
-            return math.inf
-        due_ms, _slot = self._timers[0]
-        return due_ms
+        return self._timers.due_ms
 
     def collect(self, now_ms: float) -> None:
         """Hide or drop up to ``EXPIRED_MAX`` rows whose time has come."""
@@ -382,25 +358,33 @@ class Replica:
             for _ in range(EXPIRED_MAX):
                 if self.due_ms > now_ms:
                     break
-                _due_ms, slot = heappop(self._timers)
-                if slot not in self.rows or self._next_stage_ms(slot) > now_ms:
-                    continue  # the timer is that of a row which has been replaced since
-                if self._is_shown(slot):
-                    self._account(slot, None, 0, 0)
-                    heappush(self._timers, (self._next_stage_ms(slot), slot))
-                else:
-                    row = self.rows.pop(slot)
-                    del self._bucket(slot)[slot]
-                    self.large.discard(slot)
-                    self._account(slot, None, -1, -len(row))
-                    self.dropped(slot, row)
+                slot = self._timers.pop()
+                if slot is not None:
+                    self._on_timer(slot, now_ms)
+
+    def _on_timer(self, slot: str, now_ms: float) -> None:
+        """Move a row to its next stage if that is due, and set its timer again."""
+        row = self.rows.get(slot)
+        if row is None:  # Ctrl-C has ended the write that set the timer
+            return
+        due_ms = self._next_stage_ms(slot)
+        if due_ms > now_ms:  # the key has been renewed or deleted since
+            self._timers.fire_by(slot, due_ms)
+        elif self._is_shown(slot):
+            self._account(slot, None, 0, 0)
+            self._timers.fire_by(slot, self._next_stage_ms(slot))
+        else:
+            self._bucket(slot).put(slot, None)
+            self.large.discard(slot)
+            self._account(slot, None, -1, -len(row))
+            self.dropped(slot, row)
 
     def _show_again(self, now_ms: float) -> None:
         """Tell watchers of the keys that can be read again, because the clock was set back."""
         for slot, row in self.rows.items():
             if not self._is_shown(slot) and value_of(row, now_ms) is not None:
                 self._account(slot, row, 0, 0)
-                heappush(self._timers, (self._next_stage_ms(slot), slot))
+                self._timers.fire_by(slot, self._next_stage_ms(slot))
         self._hidden_ms = int(now_ms)  # last, because rows_to_list reads it without the lock
 
     # -- comparisons ----------------------------------------------------------------------
@@ -410,17 +394,10 @@ class Replica:
 
         Members drop a row at slightly different times. Without the cut, their digests would differ.
         """
-        # A term has keep_ms in its high bits. So one comparison selects the rows, and the mask
-        # leaves only the sum of their hashes.
-        least_term = cut_ms << _HASH_BITS
         sums = [0] * BUCKETS
         with self.lock:
-            for bucket, terms in self._terms.items():
-                total = 0
-                for term in terms.values():
-                    if term >= least_term:
-                        total += term
-                sums[bucket] = total & SUM_MASK
+            for number, bucket in self._buckets.items():
+                sums[number] = bucket.digest(cut_ms)
         return sums
 
     def differing(self, peer_sums: Sequence[int], cut_ms: int) -> Iterator[bytes]:
@@ -428,11 +405,9 @@ class Replica:
 
         A key never changes its bucket, so it is not missed if it is written in the meantime.
         """
-        least_term = cut_ms << _HASH_BITS
-        for bucket, own_sum in enumerate(self.sums(cut_ms)):
-            if own_sum == peer_sums[bucket]:
+        for number, own_sum in enumerate(self.sums(cut_ms)):
+            if own_sum == peer_sums[number]:
                 continue
             with self.lock:
-                terms = self._terms[bucket]
-                rows = [self.rows[slot] for slot, term in terms.items() if term >= least_term]
+                rows = self._buckets[number].rows_from(cut_ms)
             yield from rows  # without the lock, because the sender waits for its peer in between
