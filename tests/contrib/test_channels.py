@@ -377,3 +377,25 @@ async def test_only_the_first_add_waits_for_an_owner_that_never_appears(make, mo
     await layer.group_add("g", "specific.ended!2")
     await layer.group_discard("g", "specific.other!1")
     assert layer.counters == {"no_channel": 3}
+
+
+@on_asyncio
+async def test_a_loop_over_a_backlog_can_be_cancelled_and_loses_no_message(make, monkeypatch):
+    received = []
+    monkeypatch.setattr("trio_gossip._util.time_slice.monotonic", lambda: 0.01 * len(received))
+    layer = make()
+    channel = await layer.new_channel()
+    messages = [{"type": "x", "number": number} for number in range(40)]
+    for message in messages:
+        await layer.send(channel, message)
+
+    async def receive_all():
+        while len(received) < len(messages):
+            received.append(await layer.receive(channel))
+
+    with pytest.raises(TimeoutError):
+        async with asyncio.timeout(0):  # it strikes when the loop next turns
+            await receive_all()
+    assert 0 < len(received) < 10
+    await receive_all()
+    assert received == messages

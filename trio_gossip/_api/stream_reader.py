@@ -4,11 +4,14 @@
 
 from __future__ import annotations
 
+import operator
 import threading
 from collections import deque
 from typing import TYPE_CHECKING, Any, Self
 
 from trio_gossip._model.errors import AnswerError, LocalProtocolError
+from trio_gossip._util.real_clock import monotonic
+from trio_gossip._util.time_slice import TimeSlice
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -45,6 +48,7 @@ class _StreamReader:
         self._batch: deque[bytes] = deque()
         self._error: Exception | None = None
         self._waiting = threading.Lock()
+        self._slice = TimeSlice()
 
     def close(self) -> None:
         """Cancel the call, and drop the unread items."""
@@ -93,6 +97,8 @@ class AsyncItems(_StreamReader):
         return self
 
     async def __anext__(self) -> Any:
+        if self._batch and monotonic() >= self._slice.check_at and self._slice.check_spent():
+            await self._pause(operator.call)  # a pause that ends at once, on either kind of loop
         while not self._batch:
             self._begin_wait()
             try:
@@ -100,6 +106,8 @@ class AsyncItems(_StreamReader):
                 self._take(StopAsyncIteration)
             finally:
                 self._waiting.release()
+        if self._call is None:  # a measured fast path: bytes need no decoding
+            return self._batch.popleft()
         return self._pop()
 
 

@@ -26,6 +26,11 @@ notices within two more seconds. It keeps its running jobs until ``job_patience`
 
 NO_QUORUM: Final = "this member has no quorum"
 
+_LOOP_IS_LATE: Final = (
+    "the program's event loop is late, and this member is not ready until it responds;"
+    " give the process more CPU, or find what blocks the loop"
+)
+
 _BUT_RUNS: Final = ", except scheduled and once-only runs that are in progress"
 
 
@@ -214,6 +219,8 @@ class Readiness(Feature):
         while True:
             await watchdog.wait_hung(min(SLOW_LOOP_SECONDS, patience), poll)
             self.set(Hold.UNRESPONSIVE, "the program's event loop does not respond")
+            self._host.bump("loop_unresponsive")
+            self._host.remark(Remark("loop_unresponsive", _LOOP_IS_LATE))
             # The loop has been silent for SLOW_LOOP_SECONDS, and `is_hung_for` adds one more check.
             patience_left = max(0.0, patience - SLOW_LOOP_SECONDS - WATCHDOG_SECONDS)
             if await watchdog.is_hung_for(patience_left):

@@ -12,6 +12,8 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
+from trio_gossip._util.time_slice import TimeSlice
+
 if TYPE_CHECKING:
     import asyncio
     from collections.abc import Iterable
@@ -56,9 +58,20 @@ class LocalChannel:
         receivers: The number of calls of ``receive`` in progress.
         groups: The groups that the channel belongs to.
         waiters: The futures on which those calls wait for a message.
+        time_slice: Tells when those calls have to let their loop turn.
     """
 
-    __slots__ = ("capacity", "groups", "held", "name", "queue", "receivers", "size", "waiters")
+    __slots__ = (
+        "capacity",
+        "groups",
+        "held",
+        "name",
+        "queue",
+        "receivers",
+        "size",
+        "time_slice",
+        "waiters",
+    )
 
     def __init__(self, name: str, held: HeldName, capacity: int) -> None:
         self.name = name
@@ -69,6 +82,7 @@ class LocalChannel:
         self.receivers = 0
         self.groups: set[str] = set()
         self.waiters: list[asyncio.Future[None]] = []
+        self.time_slice = TimeSlice()
 
     def pop(self) -> bytes:
         """Remove and return the body of the oldest message."""

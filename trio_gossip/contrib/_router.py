@@ -205,6 +205,8 @@ class Router:
             channel.receivers += 1
             self._unread.pop(channel, None)  # a channel that is being read is never closed
         try:
+            if channel.queue and channel.time_slice.check_spent():
+                await asyncio.sleep(0)
             while True:
                 with self._lock:
                     self._expire(channel, time.monotonic())

@@ -150,3 +150,33 @@ def test_the_member_does_not_wait_for_a_task_in_a_loop_that_has_stopped():
     running = function.start(copy_context(), list)
     trio.run(running.wait_ended)
     assert not running.has_outcome
+
+
+@pytest.mark.parametrize("passes", [0, 1], ids=["before its task exists", "before its first step"])
+@pytest.mark.parametrize("is_handler", [True, False])
+def test_a_cancellation_that_is_still_queued_stops_a_handler_but_not_a_job(is_handler, passes):
+    begun = []
+    queued = []
+    on_end = Mock()
+
+    async def function():
+        begun.append(None)
+
+    async def main():
+        loop = asyncio.get_running_loop()
+        in_loop = LoopFunction(
+            function, (), loop, queued.append, loop.call_soon, Mock(), is_handler
+        )
+        running = in_loop.start(copy_context(), on_end)
+        loop.call_soon(queued.pop())
+        for _ in range(passes):
+            await asyncio.sleep(0)
+        running.cancel()
+        for _ in range(6):
+            await asyncio.sleep(0)
+        queued.pop()()
+        assert running.has_outcome != is_handler
+
+    asyncio.run(main())
+    assert bool(begun) != is_handler
+    on_end.assert_called_once()

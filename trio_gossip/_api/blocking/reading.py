@@ -4,6 +4,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 import threading
 from collections import deque
@@ -16,6 +17,7 @@ from trio_gossip._process.program_end import PROGRAM
 from trio_gossip._runtime.iterator import Closing
 from trio_gossip._util.exports import named_in_errors
 from trio_gossip._util.real_clock import monotonic
+from trio_gossip._util.time_slice import TimeSlice
 
 if TYPE_CHECKING:
     from trio_gossip._api.blocking.backends import Backend
@@ -48,6 +50,7 @@ class IteratorProxy(Proxy, Closing):
         super().__init__(thread, inside, backend)
         self._loop_began = math.inf
         """When a ``for`` loop began. A long loop does not keep an ending program alive."""
+        self._slice = TimeSlice()
 
     def __iter__(self) -> Self:
         self._loop_began = monotonic()
@@ -120,6 +123,8 @@ class BlockingReading(IteratorProxy, Generic[Item]):
 
     async def __anext__(self) -> Item:
         self._backend.check("for", is_async=True)
+        if self._fetched and self._slice.check_spent():
+            await asyncio.sleep(0)  # before an item is taken, so that a cancellation loses none
         while (item := self._pop()) is None:
             try:
                 await self._backend.wait("anext", self._start)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import threading
+from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
@@ -11,6 +12,8 @@ import trio
 
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._runtime.rpc.foreign import as_exception
+from trio_gossip._util.real_clock import monotonic
+from trio_gossip._util.time_slice import slice_seconds
 from trio_gossip.engine.outputs import Remark
 
 if TYPE_CHECKING:
@@ -108,18 +111,24 @@ class Program:
         return await self._run(merge)
 
     async def merge_deltas(self, deltas: Sequence[bytes]) -> None:
-        """Merge deltas in one step, and report those that fail."""
+        """Merge deltas, with one step for each time slice, and report those that fail."""
         errors: list[Exception] = []
+        waiting = deque(deltas)
+        seconds = slice_seconds()
 
-        def merge() -> None:
-            for delta in deltas:
+        def merge_some() -> None:
+            ends_at = monotonic() + seconds
+            while waiting and monotonic() < ends_at:
                 try:
-                    self._call_merge(delta)
+                    self._call_merge(waiting.popleft())
                 except Exception as error:
                     errors.append(error)
 
         try:
-            await self._run(merge)
+            await self._run(merge_some)
+            while waiting:
+                await trio.lowlevel.checkpoint()  # on trio, the runner has none
+                await self._run(merge_some)
         except Exception as error:  # the program's loop is closed, or no thread can start
             errors.append(error)
         if errors:
