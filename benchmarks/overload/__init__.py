@@ -1,0 +1,1 @@
+"""The processes of ``bench_overload.py``."""
