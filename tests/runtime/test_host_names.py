@@ -16,7 +16,7 @@ from trio_gossip import (
     PeerUnreachableError,
     Transport,
 )
-from trio_gossip._runtime.join import FIRST_LOOK_UP, LOOK_UP_SECONDS
+from trio_gossip._runtime.seed_names import FIRST_LOOK_UP, LOOK_UP_SECONDS
 from trio_gossip.services._finding.silence import describe_silence
 
 

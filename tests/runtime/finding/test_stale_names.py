@@ -210,3 +210,33 @@ def test_expiring_keys_delay_no_worker_and_are_exchanged_before_readiness(call):
                     assert worker.expiring("revoked", ttl=600).get("old") == b""
 
     net.run(main)
+
+
+@pytest.mark.parametrize(
+    ("neighbour_age", "busy_seconds", "ready_after"), [(50, 0, 0), (50, 1.5, 1.5), (10, 0, 20)]
+)
+def test_a_worker_waits_only_until_a_neighbour_is_established(
+    neighbour_age, busy_seconds, ready_after, caplog
+):
+    net = GossipNetwork(1)
+
+    async def resume(pause):
+        await trio.sleep(busy_seconds)
+        pause.end()
+
+    async def main():
+        for host in (OWN, *GONE):
+            net.add_host(host)
+        net.set_name("pods", *GONE)
+        async with net.programs(serve, "first", host=OWN), trio.open_nursery() as nursery:
+            await trio.sleep(neighbour_age)
+            caplog.clear()
+            start = net.now
+            nursery.start_soon(resume, net.pause("first"))
+            async with net.programs(serve, "second", host=OWN) as (second,):
+                await second.wait_ready()
+                assert net.now - start == pytest.approx(ready_after, abs=2)
+
+    net.run(main)
+    if not busy_seconds:
+        assert ("may be out of date" in caplog.text) == (ready_after > 0)

@@ -187,6 +187,14 @@ class Finder(Feature):
         if self._is_native and self._readiness.is_searching:
             self._readiness.record_peer_joined(self._ask_peers)
 
+    async def has_established_peer(self) -> bool:
+        """Return whether one of the oldest peers says in time that it is established."""
+        if not self._is_native:  # the other protocols have no such question
+            return False
+        with trio.move_on_after(ASK_PEERS_SECONDS):
+            return await self._refusals.has_established_peer()
+        return False
+
     async def _ask_peers(self) -> None:
         """Find out whether a peer is established. Concurrent callers share one question.
 
@@ -194,9 +202,8 @@ class Finder(Feature):
         """
 
         async def ask(ended: trio.Event) -> None:
-            with trio.move_on_after(ASK_PEERS_SECONDS):
-                if await self._refusals.has_established_peer():
-                    self._readiness.record_cluster_found()
+            if await self.has_established_peer():
+                self._readiness.record_cluster_found()
             self._asking = None
             ended.set()
 

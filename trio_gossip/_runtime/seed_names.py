@@ -1,0 +1,206 @@
+"""Looking the host names of seeds up again, so that a member finds their current addresses.
+
+The first join also waits for DNS, if the name server is down or an answer may come from its cache.
+Otherwise the member would found a second cluster beside the one that it cannot see yet.
+"""
+
+from __future__ import annotations
+
+import math
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Final
+
+import attrs
+import trio
+
+from trio_gossip._model.addresses import Address
+from trio_gossip._runtime.lookups import is_temporary
+from trio_gossip._util.logs import get_logger
+from trio_gossip.services._finding.finding import StartStage
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Generator, Mapping
+    from contextlib import AbstractAsyncContextManager
+
+    from trio_gossip._model.seeds import Seed
+    from trio_gossip._runtime.driver import Driver
+    from trio_gossip._runtime.finding.finder import Finder
+    from trio_gossip._runtime.own_address import OwnAddress
+    from trio_gossip._util.nursery import ProtectedNursery
+
+logger = get_logger("trio_gossip.joining")
+
+LOOK_UP_SECONDS: Final = 15.0
+"""Seconds between two DNS lookups of a seed that is a host name. Under an orchestrator, the name
+resolves to different addresses whenever an instance starts or stops.
+"""
+
+FIRST_LOOK_UP: Final = 1.0
+"""Seconds until the first repeated lookup; the interval then doubles up to ``LOOK_UP_SECONDS``. A
+host that starts together with this host may get its DNS record a moment later.
+"""
+
+
+@attrs.define(eq=False)
+class KnownSeed:
+    """A seed, and the result of its lookups."""
+
+    given: Seed
+    """The seed as the caller wrote it, possibly with a host name."""
+    resolve: Callable[[], Awaitable[list[Address]]]
+    is_searched: bool
+    """Whether the seed means any member on its hosts."""
+    targets: list[Address] = attrs.field(factory=list[Address])
+    """The addresses from the last successful lookup."""
+    failure: OSError | None = None
+    """The error of the last lookup, if it failed."""
+    is_watched: bool = False
+    """Whether a task looks the name up periodically."""
+    attempts: int = 0
+    """The number of its lookups and dials that a join is waiting for."""
+
+    @contextmanager
+    def awaited(self) -> Generator[None]:
+        """Count a lookup or a dial for the length of the block."""
+        self.attempts += 1
+        try:
+            yield
+        finally:
+            self.attempts -= 1
+
+
+class NameWatch:
+    """The tasks that look names up, one for each seed.
+
+    Args:
+        driver: The member's driver.
+        finder: Holds readiness back during a join.
+        own_address: Learns of each answer, since the route to the seeds may have changed.
+        seeds: The remembered seeds by their text. A seed's task ends when it is dropped there.
+        look_up: Resolves a seed and updates its targets, or raises OSError.
+        join: Tries to join a seed.
+    """
+
+    def __init__(
+        self,
+        driver: Driver,
+        finder: Finder,
+        own_address: OwnAddress,
+        seeds: Mapping[str, KnownSeed],
+        *,
+        look_up: Callable[[str, KnownSeed], Awaitable[list[Address]]],
+        join: Callable[[str, KnownSeed], Awaitable[None]],
+    ) -> None:
+        self._driver = driver
+        self._finder = finder
+        self._finding = finder.finding
+        self._own_address = own_address
+        self._seeds = seeds
+        self._look_up = look_up
+        self._join = join
+        self._stale_until = math.inf
+        """When the wait for stale names ends. They share it, so that later joins add no time."""
+
+    def watch(self, nursery: ProtectedNursery, text: str, seed: KnownSeed, until: float) -> None:
+        """Start the task of a name. The first join may wait for DNS until ``until``."""
+        if self._finding.stage is StartStage.JOINING and self._is_awaited(text, seed):
+            # The second join begins here, and not in its task. Otherwise the member could become
+            # ready between the end of the first one and the start of that task.
+            joining = self._finder.joining()
+            nursery.start_soon(self._join_once_resolved, nursery, text, seed, joining, until)
+        else:
+            self._watch_resolved(nursery, text, seed, until)
+
+    def _watch_resolved(
+        self, nursery: ProtectedNursery, text: str, seed: KnownSeed, until: float
+    ) -> None:
+        """Start the lookups of a name. If its answer may be stale, prolong the first join."""
+        finding = self._finding
+        is_starting = finding.stage is StartStage.JOINING and trio.current_time() < until
+        if is_starting and self._is_needed(text, seed) and finding.may_be_stale(seed.targets):
+            self._stale_until = min(self._stale_until, until)
+            finding.stale_names += 1
+            nursery.start_soon(self._join_once_fresh, text, seed, self._finder.joining())
+        else:
+            nursery.start_soon(self._look_up_periodically, text, seed)
+
+    def _is_needed(self, text: str, seed: KnownSeed) -> bool:
+        """Return whether this member still relies on a seed to find another host."""
+        is_remembered = self._seeds.get(text) is seed
+        return is_remembered and not self._driver.draining.is_over and not self._finder.peers.remote
+
+    def _is_awaited(self, text: str, seed: KnownSeed) -> bool:
+        """Return whether a seed may lead to the cluster, but could not be looked up."""
+        if not self._is_needed(text, seed):
+            return False
+        # A name that does not exist is an answer: this may be the first host of the cluster.
+        return seed.failure is not None and is_temporary(seed.failure)
+
+    async def _join_once_resolved(
+        self,
+        nursery: ProtectedNursery,
+        text: str,
+        seed: KnownSeed,
+        joining: AbstractAsyncContextManager[None],
+        until: float,
+    ) -> None:
+        """Retry the join of a name while DNS is down, at most until ``until``. Then watch it."""
+        async with joining:
+            while self._is_awaited(text, seed) and trio.current_time() < until:
+                await trio.sleep_until(min(trio.current_time() + FIRST_LOOK_UP, until))
+                deadline = until + self._driver.config.stream_timeout  # time for the last attempt
+                with trio.move_on_at(deadline):
+                    await self._join(text, seed)
+            self._watch_resolved(nursery, text, seed, until)
+
+    async def _join_once_fresh(
+        self, text: str, seed: KnownSeed, joining: AbstractAsyncContextManager[None]
+    ) -> None:
+        """Hold readiness back while a name's answer may be stale. Then watch the name."""
+        async with joining:
+            try:
+                # A worker that has joined an established neighbour founds no cluster.
+                if not await self._finder.has_established_peer():
+                    await self._follow_stale_name(text, seed)
+            finally:
+                self._finding.stale_names -= 1
+        await self._look_up_periodically(text, seed)
+
+    async def _follow_stale_name(self, text: str, seed: KnownSeed) -> None:
+        """Join each new answer, until one lists this host, the cluster is found, or time is up."""
+        logger.warning(
+            "seed %s lists several hosts but not this one, so DNS's answer may be out of date;"
+            " looking it up for another %.0f s (job_patience) before founding a cluster",
+            text,
+            max(0.0, self._stale_until - trio.current_time()),
+        )
+        self._driver.state.catch_up.found_nobody()  # or the joins of neighbours would wait too
+        tried = seed.targets
+
+        async def attempt() -> None:
+            nonlocal tried
+            with suppress(OSError):
+                targets = await self._look_up(text, seed)
+                if targets != tried:  # the engine and the finder retry the known addresses
+                    await self._join(text, seed)
+                    tried = targets
+
+        with trio.move_on_at(self._stale_until) as patience:
+            while self._is_needed(text, seed) and not self._finding.lists_own_host(tried):
+                await trio.sleep(FIRST_LOOK_UP)
+                await attempt()
+                if await self._finder.has_established_peer():  # it was busy, or has waited itself
+                    break
+        if patience.cancelled_caught:
+            with trio.move_on_at(self._stale_until + self._driver.config.stream_timeout):
+                await attempt()
+
+    async def _look_up_periodically(self, text: str, seed: KnownSeed) -> None:
+        """Keep the targets of a name up to date, for as long as the seed is remembered."""
+        pause = FIRST_LOOK_UP
+        while self._seeds.get(text) is seed:
+            await trio.sleep(pause)
+            pause = min(2.0 * pause, LOOK_UP_SECONDS)
+            with suppress(OSError):
+                targets = await self._look_up(text, seed)
+                self._own_address.refresh(*targets)
