@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.engine.bench import Bench, address_of
-from trio_gossip.codec.messages import Conflict, Dead, Ping
+from tests.engine.bench import Bench, address_of, alive
+from trio_gossip.codec.messages import Conflict, Dead, IndirectPing, Nack, Ping
 
 TWIN = address_of("twin")
 LOST = Conflict("me", TWIN, address_of("me"))
@@ -44,3 +44,24 @@ def test_process_does_not_lose_its_name_to_its_former_address():
     bench.do("move", address_of("new"))
     bench.receive("a", Conflict("me", address_of("me"), address_of("new")))
     assert bench.engine.name_holder is None
+
+
+@pytest.mark.parametrize(("address", "pings"), [(address_of("me"), 1), (TWIN, 0)])
+def test_a_reporter_that_is_asked_pings_only_a_process_that_it_accepts(loser, address, pings):
+    loser.do("ask_for_acceptance")
+    assert not loser.messages(IndirectPing, "b")
+    (request,) = loser.messages(IndirectPing, "a")
+
+    reporter = Bench(name="a")
+    reporter.receive(address, alive("me", address=address))
+    reporter.clear()
+    reporter.receive("me", request)
+    assert len(reporter.messages(Ping)) == pings
+    assert not reporter.messages(Nack)
+
+
+@pytest.mark.parametrize("news", [WON, Dead(100, "a", "a")], ids=["accepted", "gone"])
+def test_nobody_is_asked_without_a_reporter(loser, news):
+    loser.receive("a", news)
+    loser.do("ask_for_acceptance")
+    assert not loser.messages(IndirectPing)

@@ -6,6 +6,7 @@ from contextlib import suppress
 import pytest
 import trio
 
+from tests.runtime.world import seed_of, until
 from trio_gossip import Config, JoinError, PeerUnreachableError, open_cluster
 from trio_gossip.testing import GossipNetwork
 
@@ -263,3 +264,18 @@ def test_surviving_twin_is_ready_and_has_all_keys_after_a_random_history(seed):
 
     network = GossipNetwork(seed)
     network.run(play, network)
+
+
+async def test_a_successor_does_not_wait_for_its_turn_in_the_reporters_probes(world):
+    *peers, holder = await world.cluster_of("abcdefghijklmnopq")
+    await trio.sleep(10)
+    successor = await world.start("q", host="10.0.1.1", incarnation=2000, seed=1)
+    with pytest.raises(JoinError):
+        await successor.join([seed_of("a")])
+    await trio.sleep(3)
+    assert not successor.is_ready
+
+    await holder.leave()
+    await until(lambda: all(peer.member("q").address == successor.local.address for peer in peers))
+    with trio.fail_after(5):
+        await successor.wait_ready()

@@ -70,7 +70,10 @@ class NameHold:
         self._readiness.set(Hold.NAME, None)
 
     async def _watch(self, holder: Address, scope: trio.CancelScope) -> None:
-        """Lift the hold while the holder is silent: no peer may be left to accept this member."""
+        """Keep asking for acceptance, and lift the hold while the holder is silent.
+
+        In that case, no peer may be left to accept this member.
+        """
         engine = self._host.engine
         answered_at = engine.time
         with scope:
@@ -84,6 +87,8 @@ class NameHold:
                         return
                     if has_answered:
                         answered_at = engine.time
+                    # Even a holder that responds may have left, and so have given the name up.
+                    self._host.turn(engine.ask_for_acceptance)
                     # A peer's report counts too, since only the link to the holder may be down.
                     heard_at = max(answered_at, engine.name_conflict_at)
                     if engine.time - heard_at <= self._host.config.job_patience:

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Final
 from trio_gossip._model.events import NameConflict
 from trio_gossip._model.members import Member, MemberState
 from trio_gossip._util.lru import LRUDict
+from trio_gossip.codec.messages import IndirectPing
 from trio_gossip.engine.membership._records import (
     describes_same_process,
     is_different_process,
@@ -46,6 +47,9 @@ CONFLICTS_MAX: Final = 64
 """Maximum number of name conflicts that are reported per minute. Further conflicts are counted but
 not reported.
 """
+
+_ACCEPTANCE_BUDGET_MS: Final = 1000
+"""Milliseconds for which a peer that was asked to ping this process waits for the ack."""
 
 
 class Refutation:
@@ -210,6 +214,28 @@ class Refutation:
         if peer == self._reporter or has_gone:
             self.holder = None
             self._reporter = None
+
+    def ask_for_acceptance(self) -> None:
+        """Ask the peer that has reported the holder to ping this process, if it accepts it by now.
+
+        Its own probes reach each member only once in a pass of its table. The question is a
+        ping-req for this member, which a peer of any version serves only at the address that it
+        has for the name.
+        """
+        context = self._context
+        reporter = None if self._reporter is None else context.table.get(self._reporter)
+        if reporter is None or not reporter.member.is_active:
+            return  # the ping of any peer will do
+        request = IndirectPing(
+            sequence=context.rng.getrandbits(32),  # only the ping matters, and not the relayed ack
+            target=context.name,
+            address=context.me.member.address,
+            source=context.name,
+            budget=_ACCEPTANCE_BUDGET_MS,
+            want_nack=False,  # it would go to the holder
+        )
+        peer = reporter.member
+        context.outbox.packet(peer.address, peer.name, request, piggyback=False)
 
     def met(self, address: Address) -> None:
         """Report a conflict with a push/pull peer that uses our name, unless the peer is ourselves.
