@@ -37,7 +37,7 @@ RECOVERED = MemberRecovered(PEER, reason=Reason.ANSWERED)
 UNCONFIRMED = MemberRecovered(PEER, reason=Reason.UNCONFIRMED)
 ACCUSED = MemberSuspected(PEER, reason=Reason.ACCUSED, evidence=Evidence.SILENT)
 OTHER = attrs.evolve(PEER, name="c")
-OTHER_SILENT = MemberSuspected(OTHER, evidence=Evidence.SILENT)
+OTHER_SILENT = MemberSuspected(OTHER, reason=Reason.PROBE_FAILED, evidence=Evidence.SILENT)
 
 
 class Connected(FeatureHost):
@@ -164,7 +164,21 @@ async def test_a_stall_that_is_found_as_the_link_returns_hides_no_outage(host):
 
 @pytest.mark.parametrize("evidence", [Evidence.STALLED, Evidence.REFUSED])
 async def test_a_pause_or_a_crash_puts_no_other_link_in_doubt(host, evidence):
-    host.report(MemberSuspected(OTHER, evidence=evidence))
+    host.report(MemberSuspected(OTHER, reason=Reason.PROBE_FAILED, evidence=evidence))
+    await trio.sleep(1)
+    assert not host.pings
+
+
+@pytest.mark.parametrize(
+    "event",
+    [
+        MemberSuspected(OTHER, reason=Reason.ACCUSED, evidence=Evidence.SILENT),
+        MemberFailed(OTHER, reason=Reason.REPORTED, evidence=Evidence.SILENT),
+        MemberFailed(OTHER, reason=Reason.SUSPICION_EXPIRED, evidence=Evidence.SILENT),
+    ],
+)
+async def test_a_rumour_or_a_verdict_puts_no_other_link_in_doubt(host, event):
+    host.report(event)
     await trio.sleep(1)
     assert not host.pings
 

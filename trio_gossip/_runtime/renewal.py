@@ -4,9 +4,10 @@ TCP doubles its pause with each retransmission. So when a link is back, a connec
 for as long again as the outage has lasted, whereas a new one works at once.
 
 The failure detector does not say which links are down. In a short outage it suspects only some of
-the peers that are cut off, and a gossiped suspicion is about the accuser's link. So a suspicion
-makes a member *check* its own links with pings. A link is silent if the first pings are lost. How
-late their acks are does not matter, so distance and pauses renew nothing.
+the peers that are cut off, and a gossiped suspicion is about the accuser's link. So a member
+*checks* with pings: the link to a peer that others accuse, and all its links if a probe of its own
+has failed. A link is silent if the first pings are lost. How late their acks are does not matter,
+so distance and pauses renew nothing.
 
 Only the end that has dialled renews a connection. The other end could only close it, which would
 cut what is in flight, and the news would wait for the same retransmission.
@@ -101,6 +102,10 @@ class Renewal(Feature):
             self._silences.begin(accused)
 
         if event.evidence is Evidence.REFUSED:  # a closed port is no sign of an outage
+            return
+        # Only a few members find a fault by themselves. If all that hear of it checked their links,
+        # each failure would cost a ping for every pair of members.
+        if event.reason is not Reason.PROBE_FAILED:
             return
         for name in self._silences.dialled():
             peer = self._host.engine.member(name)

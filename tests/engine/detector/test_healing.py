@@ -1,6 +1,7 @@
 """A host that returns fails nobody else, and hides no real failure."""
 
 import random
+from unittest.mock import patch
 
 import pytest
 
@@ -17,7 +18,7 @@ from tests.engine.detecting import (
     suspicion_of,
     watching,
 )
-from trio_gossip import MemberFailed, MemberState
+from trio_gossip import Address, MemberFailed, MemberState
 from trio_gossip.codec.messages import Dead, IndirectPing, Suspect
 from trio_gossip.engine._claims.revival import AWAY_SECONDS
 from trio_gossip.engine._context import ANSWERS_MAX
@@ -64,6 +65,36 @@ def test_the_doubt_extends_only_to_the_workers_of_the_same_host(absence, host, s
     add_worker(bench, "worker", beside=address_of(host))
     bench.receive("c", Dead(1, "x", "worker"))
     assert bench.state("x") is state
+
+
+def test_an_absent_worker_is_remembered_however_many_others_of_its_host_come_and_go():
+    bench = with_accuser("failed")
+    beside = address_of("a")
+    for name in ("worker", "second", "third", "fourth"):
+        add_worker(bench, name, beside)
+        beside = bench.member(name).address
+    bench.receive("c", *(Dead(1, name, name) for name in ("second", "third", "fourth")))
+    bench.receive("c", Dead(1, "x", "worker"))
+    assert bench.state("x") is MemberState.ALIVE
+
+
+@pytest.mark.parametrize(("host", "state"), [("a", MemberState.FAILED), ("d", MemberState.ALIVE)])
+def test_the_doubt_moves_with_a_worker_to_its_new_host(host, state):
+    bench = with_accuser("failed")
+    add_worker(bench, "worker", beside=address_of(host))
+    moved = address_of("d")._replace(port=9000)
+    bench.receive(moved, alive("a", 2, address=moved))
+    assert bench.member("a").address == moved
+    bench.receive("c", Dead(1, "x", "worker"))
+    assert bench.state("x") is state
+
+
+def test_a_reaped_worker_casts_no_doubt_on_its_host():
+    bench = with_accuser("failed")
+    bench.wait(bench.engine._context.config.reap_time + 1)
+    add_worker(bench, "worker", beside=address_of("a"))
+    bench.receive("c", Dead(1, "x", "worker"))
+    assert bench.state("x") is MemberState.FAILED
 
 
 def test_a_suspect_casts_no_doubt_on_its_own_accuser():
@@ -149,13 +180,20 @@ class Outage(Observer):
     """A cluster whose first host has been cut off, at the moment when the network heals."""
 
     def __init__(self, seed, hosts, workers, seconds):
-        names = [f"h{host}w{worker}-{seed}" for host in range(hosts) for worker in range(workers)]
+        addresses = {
+            f"h{host}w{worker}-{seed}": Address(f"h{host}", 7946 + worker)
+            for host in range(hosts)
+            for worker in range(workers)
+        }
+        names = list(addresses)
         self.away = names[:workers]
         self.healthy = names[workers:]
         self.failures = []
         self.simulation = Simulation(seed, latency=(0.0001, 0.001))
         self.simulation.observe(self)
-        self.simulation.start_converged(names)
+        # By default, each member would have a host of its own.
+        with patch("trio_gossip.testing.simulation.simulation.address_of", addresses.get):
+            self.simulation.start_converged(names)
         self.simulation.run(4)
         outwards = [(far, near) for far in self.away for near in self.healthy]
         inwards = [(near, far) for far, near in outwards]

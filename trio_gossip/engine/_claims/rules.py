@@ -83,6 +83,7 @@ class Claims:
             probes, admission, refutation, accept=self.accept, ask=self._push_pull
         )
         self.suspicions = writer.suspicions
+        self.written = writer.written
         self.known = ClaimBuilder(context, self.suspicions)
         self.revival = RevivalCheck(probes, admission, self.known, self.accept)
 

@@ -28,6 +28,7 @@ from trio_gossip._model.events import (
     Reason,
 )
 from trio_gossip._model.members import MemberState
+from trio_gossip.engine._claims.hosts import HostIndex
 from trio_gossip.engine._claims.policy import Grounds
 from trio_gossip.engine.membership._records import is_different_process, with_state
 
@@ -123,6 +124,10 @@ class TableWriter:
         self._context = context
         self.suspicions: dict[str, BaseSuspicion] = {}
         """The suspicion of each suspect, by name."""
+        self.written = HostIndex()
+        """The members whose entries were written here. Only a simulator's table has other peers,
+        which have been alive from the start.
+        """
         self._last_lives: dict[str, int] = {}
         """The last known ``life`` of each active member whose entry has lost it, by name."""
 
@@ -172,7 +177,9 @@ class TableWriter:
         if entry is None:
             context.table.insert(member, now=context.now, rng=context.rng)
         else:
+            self.written.discard(entry.member)
             context.table.replace(entry, member, now=context.now)
+        self.written.add(member)
         # A returning member still has the reap timer from when it failed or left.
         if has_joined:
             context.timers.cancel(("reap", name))
@@ -235,6 +242,7 @@ class TableWriter:
         if context.table.tombstones_full:
             context.counters.increment("tombstone_dropped")
         context.table.bury(entry, now=context.now, keep=context.config.tombstone_time)
+        self.written.discard(entry.member)
         for keeper in self.keepers:
             keeper.forget(name)
         self._notify(MemberReaped, entry.member, Reason.REAPED)

@@ -15,6 +15,7 @@ from trio_gossip._util.lru import LRUDict
 from trio_gossip.engine._claims.revival import AWAY_SECONDS, BACK_MAX
 
 if TYPE_CHECKING:
+    from trio_gossip.engine._claims.hosts import HostIndex
     from trio_gossip.engine._claims.revival import RevivalCheck
     from trio_gossip.engine._context import Context
 
@@ -22,9 +23,10 @@ if TYPE_CHECKING:
 class RecentAbsences:
     """The record of which members are out of reach, or were until recently."""
 
-    def __init__(self, context: Context, revival: RevivalCheck) -> None:
+    def __init__(self, context: Context, revival: RevivalCheck, hosts: HostIndex) -> None:
         self._context = context
         self._revival = revival
+        self._hosts = hosts
         self._suspected_until: LRUDict[str, float] = LRUDict()
 
     def on_suspicion_ended(self, name: str) -> None:
@@ -48,7 +50,7 @@ class RecentAbsences:
         host = entry.member.address.host
         if host == context.me.member.address.host:  # no partition can come between them
             return set()
-        return {other.member.name for other in context.table if other.member.address.host == host}
+        return set(self._hosts.names_on(host))
 
     def _was_away(self, name: str) -> bool:
         """Return whether a member is suspect or failed, or was in the last ``AWAY_SECONDS``."""
