@@ -22,7 +22,7 @@ import trio
 
 from tests.runtime.finding.site import until
 from tests.runtime.quorum.promises import BLINK, STOPS_WITHIN, Judge, Worker
-from trio_gossip import GossipError, open_member
+from trio_gossip import Config, GossipError, open_member
 from trio_gossip.testing import GossipNetwork
 
 LAYOUTS = {"referee": (1, 2), "two listed": (2, 2), "three listed": (3, 3)}
@@ -54,6 +54,7 @@ TAG = {"role": "web"}
 SERVES_WITHIN = {"evidence": 15, "memberlist": 45}
 """For each detector, the seconds within which the side with the quorum serves again, and all do
 after a repair. With memberlist's rules, a suspicion that nobody confirms lasts for 24 s.
+``History.seconds_to_serve`` derives the bound for a side that cannot fully confirm a suspicion.
 """
 LOOKED_UP_WITHIN = 31
 """Seconds within which each member has looked up each listed name."""
@@ -263,6 +264,23 @@ class History(Judge):
                 await trio.sleep(0.5)
         self.forbid("stuck", scope.cancelled_caught and f"{worker} does not serve")
 
+    def seconds_to_serve(self, near):
+        """Return the bound from a partition until the workers with the quorum serve again.
+
+        They have to declare each of the others failed first. That is slowest for two workers,
+        which can give a suspicion only one of its two confirmations. The timeout is the formula
+        of ``docs/internals/probes_and_suspicions.rst``, and is not taken from the code.
+        """
+        lacks_confirmation = len(near) == 2 and len(self.workers) > 3
+        if self.detector != "evidence" or not lacks_confirmation:
+            return self.serves_within
+        config = Config.lan(name="any")
+        scan = (len(self.workers) - 1) * config.scan_interval  # until the last one is probed
+        longest = config.max_factor * config.floor_silent
+        timeout = longest - (longest - config.floor_silent) * math.log(2) / math.log(3)
+        # The worker that has not begun a suspicion itself may decide that much later.
+        return scan + config.probe_interval + timeout + config.min_public
+
     def draw_groups(self):
         """Return the names of one host, perhaps with the unlisted ones, and those of the rest."""
         names = list(self.hosts)
@@ -292,7 +310,7 @@ class History(Judge):
             if seconds is None:
                 self.request(self.rng.choice(far))
                 if near:
-                    await self.expect_service(near, began + self.serves_within)
+                    await self.expect_service(near, began + self.seconds_to_serve(near))
                 await trio.sleep(self.rng.choice([0.1, 0.1, 1, 3, 8]))
         self.note("heal")
         for worker in far:

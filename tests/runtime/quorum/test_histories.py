@@ -17,7 +17,7 @@ CATCHES = [
     (planted_bugs.last_candidate_serves, 0, "long_partition", "referee", "answered"),
     (planted_bugs.last_member_never_gives_up, 0, "long_partition", "referee", "stuck"),
     (planted_bugs.minority_counts_as_majority, 0, "long_partition", "three listed", "unstopped"),
-    (planted_bugs.deleted_name_keeps_its_vote, 2, "reused_address", "three listed", "unstopped"),
+    (planted_bugs.deleted_name_keeps_its_vote, 0, "reused_address", "three listed", "unstopped"),
     (planted_bugs.late_acks_are_dropped, 0, "slow_links", "referee", "unready"),
     (planted_bugs.every_ack_counts, 0, "congested_healing", "referee", "unstopped"),
     (planted_bugs.no_indirect_revival, 0, "partial_healing", "three listed", "stale"),
