@@ -1,7 +1,7 @@
 """A ThreadResult behaves as a Future does for the one thread that waits for it."""
 
 import threading
-from concurrent.futures import Future
+from concurrent.futures import Future, InvalidStateError
 
 import pytest
 
@@ -30,3 +30,25 @@ def test_an_error_can_be_read_again(kind):
         with pytest.raises(TimeoutError, match="own"):
             outcome.result()
     assert outcome.exception() is error
+
+
+def test_each_callback_runs_once_and_one_that_raises_does_not_reach_the_setter(kind, caplog):
+    outcome = kind()
+    called = []
+    outcome.add_done_callback(lambda _: 1 / 0)
+    outcome.add_done_callback(called.append)
+    assert called == []
+    outcome.set_result(None)
+    outcome.add_done_callback(called.append)
+    assert called == [outcome, outcome]
+    assert "ZeroDivisionError" in caplog.text
+
+
+def test_an_outcome_is_set_only_once(kind):
+    outcome = kind()
+    outcome.set_result(1)
+    with pytest.raises(InvalidStateError):
+        outcome.set_result(2)
+    with pytest.raises(InvalidStateError):
+        outcome.set_exception(ValueError())
+    assert outcome.result() == 1

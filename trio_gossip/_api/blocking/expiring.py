@@ -4,12 +4,12 @@
 
 from __future__ import annotations
 
-from concurrent.futures import Future
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from trio_gossip._api.blocking.bridge import PendingCall
 from trio_gossip._api.blocking.reading import BlockingReading
+from trio_gossip._api.blocking.thread_result import ThreadResult
 from trio_gossip._api.expiring import ExpiringMap, ExpiringView
 from trio_gossip._api.state import check_text
 from trio_gossip._model.errors import ClusterStoppedError
@@ -27,7 +27,7 @@ class _Changes(BlockingReading[StateChange]):
     def _start(self) -> PendingCall[None]:
         thread = self._thread
         inside = self._inside
-        future: Future[None] = Future()
+        future: ThreadResult[None] = ThreadResult()
 
         def deliver() -> None:
             # The iteration ends only when the watch is closed and its last change has been read.

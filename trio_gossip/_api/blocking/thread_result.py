@@ -3,16 +3,26 @@
 from __future__ import annotations
 
 import threading
-from typing import Generic, TypeVar
+from concurrent.futures import InvalidStateError
+from typing import TYPE_CHECKING, Generic, TypeVar
+
+from trio_gossip._util.logs import get_logger
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 R = TypeVar("R")
 
+logger = get_logger("trio_gossip.outside.thread")
+
 
 class ThreadResult(Generic[R]):
-    """The outcome of a call, set once by the member's thread and read by one other thread.
+    """The outcome of a call, which is set once, and for which at most one thread waits.
 
-    Its methods are those of :class:`concurrent.futures.Future`, whose support for several waiters
-    and for callbacks costs a tenth of the caller's time in a short RPC.
+    Its methods are those of :class:`concurrent.futures.Future`, but setting it never waits for the
+    reader. A signal handler that raises, as Ctrl-C does, can leave the lock of a ``Future`` or an
+    ``Event`` held, and the member's thread would then wait for it for ever. A ``Future`` also costs
+    a tenth of the caller's time in a short RPC.
     """
 
     def __init__(self) -> None:
@@ -22,6 +32,8 @@ class ThreadResult(Generic[R]):
         self._pending = threading.Lock()
         """Held until the outcome is set. The reader waits by acquiring it."""
         self._pending.acquire()
+        self._callbacks: list[Callable[[ThreadResult[R]], object]] = []
+        """The callbacks that have yet to run. The thread that removes one calls it."""
 
     def done(self) -> bool:
         """Return whether the outcome is set."""
@@ -29,17 +41,48 @@ class ThreadResult(Generic[R]):
 
     def set_result(self, result: R, /) -> None:
         """Set the value, and wake the reader."""
+        if self._is_set:
+            raise InvalidStateError
         self._value = result
         self._report()
 
     def set_exception(self, exception: BaseException, /) -> None:
         """Set the error, and wake the reader."""
+        if self._is_set:
+            raise InvalidStateError
         self._error = exception
         self._report()
 
     def _report(self) -> None:
         self._is_set = True  # first, so that a reader which has the lock never waits for it again
         self._pending.release()
+        while self._callbacks:
+            try:
+                callback = self._callbacks.pop(0)
+            except IndexError:  # the thread that has just added it was faster
+                return
+            try:
+                callback(self)
+            except Exception:  # it would end the member
+                logger.exception("the callback of a call has raised an error")
+
+    def add_done_callback(self, callback: Callable[[ThreadResult[R]], object]) -> None:
+        """Call a function with this object once the outcome is set, or now if it is."""
+        self._callbacks.append(callback)  # before the check, so that one of the threads finds it
+        if not self._is_set:
+            return
+        try:
+            self._callbacks.remove(callback)
+        except ValueError:  # the thread that has set the outcome was faster
+            return
+        callback(self)
+
+    def wait(self, timeout: float | None = None) -> bool:
+        """Wait for the outcome, and return whether it was set within ``timeout`` seconds."""
+        if self._is_set:
+            return True
+        seconds = -1 if timeout is None else max(timeout, 0.0)  # for a lock, -1 is no limit
+        return self._pending.acquire(timeout=seconds)
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
         """Wait for the outcome, and return its error if it has one.
@@ -47,10 +90,8 @@ class ThreadResult(Generic[R]):
         Raises:
             TimeoutError: The outcome was not set within ``timeout`` seconds.
         """
-        if not self._is_set:
-            seconds = -1 if timeout is None else max(timeout, 0.0)  # for a lock, -1 is no limit
-            if not self._pending.acquire(timeout=seconds):
-                raise TimeoutError
+        if not self.wait(timeout):
+            raise TimeoutError
         return self._error
 
     def result(self, timeout: float | None = None) -> R:
