@@ -189,3 +189,46 @@ async def test_small_values_fill_a_chunk_unless_the_newcomer_is_older(
         async with gossip_network.cluster("new", join="a") as new:
             await new.wait_ready()
             assert encode_chunk.call_count == chunks
+
+
+async def write_disk(network, name, keys):
+    async with network.cluster(name, store="db") as member:
+        fill(member, keys, VALUE_BYTES)
+        await trio.sleep(3)
+
+
+@pytest.mark.history(2)
+async def test_new_disks_that_fetch_through_each_other_call_no_store_foreign(
+    gossip_network, monkeypatch
+):
+    network = gossip_network
+    lines = slow_lines(monkeypatch)
+    await write_disk(network, "a", 2 * KEYS)
+    async with network.cluster("b", store="db") as b, network.cluster("c", store="db") as c:
+        await slow_down(network, lines, 1)
+        async with network.cluster("a", store="db") as a, trio.open_nursery() as joins:
+            joins.start_soon(b.join, [a.local.address])
+            await trio.sleep(4)
+            await c.join([b.local.address])
+            await trio.sleep(30)
+            assert len(c.shared.items()) == 2 * KEYS
+            assert not any(counter(member, "store_foreign") for member in (a, b, c))
+
+
+@pytest.mark.history(2)
+@pytest.mark.parametrize("seed", ["a", "new"])
+async def test_a_foreign_store_is_reported_while_a_new_disk_fetches(
+    gossip_network, monkeypatch, seed
+):
+    network = gossip_network
+    await write_disk(network, "foreign", 1)
+    async with (
+        holders(network, monkeypatch, 0.5, store="db"),
+        network.cluster("new", store="db", join="a") as new,
+    ):
+        await trio.sleep(1)
+        assert not new.is_ready
+        async with network.cluster("foreign", store="db", join=seed) as foreign:
+            await trio.sleep(60)
+            assert len(new.shared.items()) == KEYS + 1
+            assert counter(foreign, "store_foreign") == 1

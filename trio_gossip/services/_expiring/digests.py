@@ -18,10 +18,9 @@ _HASH_BITS: Final = 64
 
 
 def _term_of(row: bytes) -> int:
-    keep_ms: int
     _stamp, _deadline_ms, keep_ms, _, _, _ = HEAD.unpack_from(row)
     row_hash = int.from_bytes(blake2b(row, digest_size=8).digest())
-    return keep_ms << _HASH_BITS | row_hash
+    return int(keep_ms) << _HASH_BITS | row_hash
 
 
 class Bucket:
