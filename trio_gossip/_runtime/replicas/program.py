@@ -6,7 +6,7 @@ import inspect
 import threading
 from collections import deque
 from functools import partial
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 import trio
 
@@ -22,6 +22,9 @@ if TYPE_CHECKING:
     from trio_gossip._runtime.host import Host
 
 Result = TypeVar("Result")
+
+WARNING_SHARE: Final = 0.8
+"""Share of ``message_bytes_max`` from which the size of a replica's snapshot is logged."""
 
 
 class Runner(Protocol):
@@ -86,11 +89,23 @@ class Program:
         """Wait until the program could run one of its functions."""
         await self._run(lambda: None)
 
-    async def snapshot(self) -> bytes:
-        """Return a snapshot, or raise if it could not be sent."""
+    async def snapshot_of_any_size(self) -> bytes:
+        """Return a snapshot, and warn if it is nearly too large to be sent, or worse."""
         snapshot = await self._run(self._snapshot)
         if not isinstance(snapshot, bytes):
             raise TypeError(f"snapshot must return bytes, not {type(snapshot).__name__}")
+        limit = self._host.config.message_bytes_max
+        if len(snapshot) >= WARNING_SHARE * limit:
+            self.warn(
+                "is outgrowing its limit",
+                f"its snapshot has {len(snapshot)} bytes, and from message_bytes_max={limit} on"
+                " no member can load it; shrink the state",
+            )
+        return snapshot
+
+    async def snapshot(self) -> bytes:
+        """Return a snapshot, or raise if it could not be sent."""
+        snapshot = await self.snapshot_of_any_size()
         limit = self._host.config.message_bytes_max
         if len(snapshot) >= limit:  # the verb or status takes one byte
             raise LocalProtocolError(

@@ -7,6 +7,8 @@ which a thread (``writer.py``) saves on a timer. It writes nothing to a file tha
 has replaced another, until the member has judged that file. ``file.py`` has the format,
 ``locks.py`` the locks, and ``backup.py`` makes backups. The test kit runs the same code on a
 database in memory.
+
+A replica saves itself through ``snapshots.py``, in the format of ``snapshot_table.py``.
 """
 
 from contextlib import closing

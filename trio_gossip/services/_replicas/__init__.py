@@ -3,4 +3,5 @@
 ``wire.py`` has the names and payloads. ``search.py`` chooses a peer from the responses to a search.
 ``loading.py`` decides whether a member that has obtained no snapshot may start without one.
 ``repairs.py`` decides when a holder exchanges snapshots, with whom, and what it announces.
+``saving.py`` decides when a member saves the state in its store, and what that replaces.
 """
