@@ -1,9 +1,12 @@
-"""The uvicorn workers of the guide to replicas keep their pycrdt text through rolling restarts."""
+"""The workers of the guide to replicas keep their pycrdt text through restarts."""
 
+import asyncio
+import runpy
 import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from unittest.mock import Mock
 
 import pytest
 
@@ -26,13 +29,13 @@ async def reporting(app):
     async with lifespan(app):
         os.write(1, b"started\\n")
         yield
-        text.insert(0, f"last-of-{os.getpid()} ")
+        app.state.text.insert(0, f"last-of-{os.getpid()} ")
     os.write(1, f"last-of-{os.getpid()}\\n".encode())
 
 
 @app.get("/words")
 async def read():
-    return f"{os.getpid()} {text}"
+    return f"{os.getpid()} {app.state.text}"
 
 
 app.router.lifespan_context = reporting
@@ -97,3 +100,78 @@ def test_no_word_is_lost_or_doubled_when_all_workers_are_replaced(tmp_path, capf
 
         terminal.repeat_until(have_converged)
         assert "Traceback" not in capfd.readouterr().err
+
+
+PRELOADED = """
+import os
+
+Doc()  # as when a template is loaded at import: the workers inherit pycrdt's generator of ids
+
+
+@asynccontextmanager
+async def reporting(app):
+    async with lifespan(app):
+        await prepend(f"first-of-{os.getpid()}")
+        os.write(1, f"{app.state.text.doc.client_id} first-of-{os.getpid()}\\n".encode())
+        yield
+
+
+@app.get("/words")
+async def read():
+    return str(app.state.text)
+
+
+app.router.lifespan_context = reporting
+"""
+
+
+def test_preloaded_workers_have_ids_of_their_own_and_their_words_outlast_gunicorn(tmp_path):
+    for package in ("fastapi", "gunicorn", "uvicorn_worker", "pycrdt"):
+        pytest.importorskip(package)
+    ids = set()
+    words = set()
+
+    def have_all_words():
+        _, (body,) = terminal.curl(f"curl {URL}/words")
+        return sorted(body.strip('"').split()) == sorted(words)
+
+    def expect_new_workers(server):
+        for _ in range(WORKERS):
+            client_id, word = server.read_line().split()
+            assert client_id not in ids
+            ids.add(client_id)
+            words.add(word)
+        terminal.repeat_until(have_all_words)
+
+    command = (
+        f"TRIO_GOSSIP_STORE=notes.db gunicorn app:app --preload --workers={WORKERS}"
+        " --worker-class=uvicorn_worker.UvicornWorker --bind=127.0.0.1:8000 --log-level=warning"
+    )
+    with Terminal(tmp_path) as terminal:
+        terminal.save("app.py", EXAMPLE.read_text() + PRELOADED)
+        server = terminal.start(command)
+        expect_new_workers(server)
+        server.process.terminate()
+        assert server.wait() == 0
+        expect_new_workers(terminal.start(command))
+
+
+def test_the_delta_of_a_word_stays_small_in_an_aged_document():
+    pytest.importorskip("fastapi")
+    pycrdt = pytest.importorskip("pycrdt")
+    ours = pycrdt.Doc().get("text", type=pycrdt.Text)
+    ours.insert(0, "ab" * 500)
+    for position in range(500):
+        del ours[position]
+    theirs = pycrdt.Doc().get("text", type=pycrdt.Text)
+    theirs.doc.apply_update(ours.doc.get_update())
+
+    example = runpy.run_path(str(EXAMPLE))
+    deltas = []
+    example["app"].state.text = ours
+    example["app"].state.replica = Mock(publish=deltas.append)
+    asyncio.run(example["prepend"]("word"))
+    (delta,) = deltas
+    assert len(delta) < 50
+    theirs.doc.apply_update(delta)
+    assert str(theirs) == str(ours)
