@@ -5,9 +5,9 @@ for as long again as the outage has lasted, whereas a new one works at once.
 
 The failure detector does not say which links are down. In a short outage it suspects only some of
 the peers that are cut off, and a gossiped suspicion is about the accuser's link. So a member
-*checks* with pings: the link to a peer that others accuse, and all its links if a probe of its own
-has failed. A link is silent if the first pings are lost. How late their acks are does not matter,
-so distance and pauses renew nothing.
+*checks* with pings: the link to a peer that others accuse, and all its links if its own probe
+starts a suspicion. A link is silent if the first pings are lost. How late their acks are does not
+matter, so distance and pauses renew nothing.
 
 Only the end that has dialled renews a connection. The other end could only close it, which would
 cut what is in flight, and the news would wait for the same retransmission.

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Awaitable, Callable
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -13,6 +12,7 @@ import trio
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._util.coroutine_proxy import CoroutineProxy
 from trio_gossip._util.exports import exported_from
+from trio_gossip._util.flag import Flag
 from trio_gossip._util.nursery import ProtectedNursery
 
 if TYPE_CHECKING:
@@ -91,7 +91,7 @@ class RunState:
         self.job = job
         self.token = 0
         self.span: Span | None = None
-        self.stopping = threading.Event()
+        self.stopping = Flag()
         self.is_singleton = spec.is_singleton
         self.saw_stop = False
         self.is_finished = False

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable
 
     from trio_gossip._model.members import Member
 
@@ -14,23 +14,20 @@ class HostIndex:
     """The names of some members of the table, by the host of their address."""
 
     def __init__(self) -> None:
-        # A host has few workers. A tuple of them is small, and the garbage collector skips it.
-        self._names: dict[str, tuple[str, ...]] = {}
+        self._names: dict[str, dict[str, None]] = {}
 
-    def names_on(self, host: str) -> Sequence[str]:
+    def names_on(self, host: str) -> Iterable[str]:
         """Return the names of a host's members."""
         return self._names.get(host, ())
 
     def add(self, member: Member) -> None:
-        """Add a member that is not in the index."""
-        host = member.address.host
-        self._names[host] = (*self.names_on(host), member.name)
+        """Add a member."""
+        self._names.setdefault(member.address.host, {})[member.name] = None
 
     def discard(self, member: Member) -> None:
         """Remove a member, if it is in the index."""
         host = member.address.host
-        names = list(self._names.pop(host, ()))
-        if member.name in names:
-            names.remove(member.name)
-        if names:
-            self._names[host] = tuple(names)
+        names = self._names.get(host, {})
+        names.pop(member.name, None)
+        if not names:
+            self._names.pop(host, None)

@@ -219,20 +219,20 @@ class Refutation:
         """Ask the peer that has reported the holder to ping this process, if it accepts it by now.
 
         Its own probes reach each member only once in a pass of its table. The question is a
-        ping-req for this member, which a peer of any version serves only at the address that it
-        has for the name.
+        ping-req for this member, as in the check of its reachability. A peer of any version serves
+        that only at the address that it has for the name.
         """
         context = self._context
         reporter = None if self._reporter is None else context.table.get(self._reporter)
         if reporter is None or not reporter.member.is_active:
             return  # the ping of any peer will do
         request = IndirectPing(
-            sequence=context.rng.getrandbits(32),  # only the ping matters, and not the relayed ack
+            sequence=context.rng.getrandbits(32),  # only the ping matters, and not the response
             target=context.name,
             address=context.me.member.address,
             source=context.name,
             budget=_ACCEPTANCE_BUDGET_MS,
-            want_nack=False,  # it would go to the holder
+            want_nack=False,
         )
         peer = reporter.member
         context.outbox.packet(peer.address, peer.name, request, piggyback=False)
