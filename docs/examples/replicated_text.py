@@ -12,7 +12,7 @@ from trio_gossip import open_member
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
-    # Writers that share an id lose each other's edits. 53 bits fit a JavaScript client's numbers.
+    # Writers that share an id lose each other's edits. 53 bits need pycrdt 0.14 or later.
     doc = Doc[Text](client_id=secrets.randbits(53))
     app.state.text = doc.get("text", type=Text)
     async with open_member(bind="127.0.0.1", cluster="notes", env=True) as cluster:
