@@ -1,5 +1,6 @@
 """With several members on a host, commands about the cluster need no ``--control``."""
 
+import json
 from contextlib import AsyncExitStack, asynccontextmanager, closing
 
 import pytest
@@ -8,6 +9,7 @@ from tests.cli.processes import command
 from trio_gossip import open_member
 from trio_gossip._control import locations
 from trio_gossip._control.listening import listen
+from trio_gossip._runtime.readiness import Hold
 
 pytestmark = pytest.mark.sockets
 
@@ -71,3 +73,15 @@ async def test_the_commands_take_lists_of_tags():
         await command("tags", "role=web,zone=a")
         assert a.local.tags == {"role": "web", "zone": "a"}
         assert "1 of 1" in (await command("members", "--tag", "zone=a, role=web")).output
+
+
+@pytest.mark.parametrize(("cause", "line"), [(None, "yes"), ("it lacks keys", "no: it lacks keys")])
+async def test_info_says_whether_the_only_member_is_ready_and_why_not(cause, line):
+    async with workers("a") as (member,):
+        await member.wait_ready()
+        member._driver.readiness.set(Hold.UNRESPONSIVE, cause)
+        plain = await command("info")
+        assert plain.exit_code == 0
+        assert f"\nready         {line}\n" in plain.stdout
+        fields = json.loads((await command("info", "--json")).stdout)
+        assert (fields["is_ready"], fields["cause"]) == (cause is None, cause)
