@@ -8,13 +8,12 @@
   limits, with their docstrings. It omits a module's caches and its internal timers.
 * ``.. counters-table:: state`` lists one section of ``counters.toml``.
 * ``.. precedence-table::``, ``.. suspicion-table::``, ``.. graded-table::``, ``.. scale-table::``,
-  ``.. preset-table::``, ``.. checker-table::``, ``.. step-table::`` and ``.. variables-table::``
+  ``.. preset-table::``, ``.. checker-table::`` and ``.. step-table::``
   are computed by the code that they describe.
 """
 
 from __future__ import annotations
 
-import re
 from abc import abstractmethod
 from inspect import getdoc
 from pkgutil import resolve_name
@@ -37,7 +36,6 @@ from sphinx.util.docutils import SphinxDirective, SphinxRole
 from timing import graded_rows, scale_rows, suspicion_rows
 
 from trio_gossip import Config
-from trio_gossip._bootstrap.options.table import OPTIONS
 from trio_gossip.testing.checkers.catalogue import ALL
 from trio_gossip.testing.scenarios.kinds import KINDS
 
@@ -159,27 +157,6 @@ class PresetTable(_Table):
         return rows
 
 
-class VariablesTable(_Table):
-    """Table of the environment variables: the common ones first, and those for agents last."""
-
-    FIRST = ("join", "key", "keyring", "cluster", "store", "bind", "advertise", "name", "tag")
-
-    def rows(self) -> list[list[str]]:
-        """Return the rows, starting with the header."""
-        rows = [["Variable", "Value", "Meaning"]]
-        named = {option.name: option for option in OPTIONS}
-        variables = {f"--{name}": option.variable for name, option in named.items()}
-        first = [named.pop(name) for name in self.FIRST]
-        for option in (*first, *sorted(named.values(), key=lambda each: not each.is_for_programs)):
-            meaning = option.help.replace("Repeatable", "A list")
-            meaning = re.sub(r"--[a-z-]+", lambda flag: variables.get(flag[0], flag[0]), meaning)
-            meaning = re.sub(r"--[a-z-]+|TRIO_\w+|\{\w+\}", r"``\g<0>``", meaning)
-            meaning += "" if option.is_for_programs else " For agents only."
-            value = f"``{option.metavar.replace('|', ' | ')}``" if option.metavar else "boolean"
-            rows.append([f"``{option.variable}``", value, meaning])
-        return rows
-
-
 class CheckerTable(_Table):
     """Table of the simulator's checkers, with the summaries from their docstrings."""
 
@@ -275,7 +252,6 @@ def setup(app: Sphinx) -> dict[str, Any]:
     app.add_directive("scale-table", ScaleTable)
     app.add_directive("step-table", StepTable)
     app.add_directive("suspicion-table", SuspicionTable)
-    app.add_directive("variables-table", VariablesTable)
     app.connect(
         "autodoc-process-docstring",
         lambda _app, _what, _name, obj, _options, lines: lines.extend(describe_options(obj)),

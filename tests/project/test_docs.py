@@ -122,12 +122,15 @@ def test_the_code_in_the_pages_is_python_and_uses_names_that_exist(path: Path):
     public = {"cluster": trio_gossip.Cluster, "events": trio_gossip.Subscription}
     known = {package.__name__: package.__all__ for package in PACKAGES}
     for block in python_blocks(path):
+        is_blocking = "cluster = start_member(" in block
         code = re.sub(r"(?<=\))(?: as \w+)?:\s*\.\.\.$", r"\g<0>", block)
         tree = compile(code, path.name, "exec", ast.PyCF_ONLY_AST | ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
         for node in ast.walk(tree):
             if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name):
                 owner = public.get(node.value.id)
                 exists = owner is None or hasattr(owner, node.attr) or node.attr == "members"
+                if is_blocking and owner is trio_gossip.Cluster:
+                    exists = exists or hasattr(trio_gossip.BlockingCluster, node.attr)
                 assert exists, ast.unparse(node)
             elif isinstance(node, ast.ImportFrom) and node.module in known:
                 assert {alias.name for alias in node.names} <= {*known[node.module]}
