@@ -4,6 +4,7 @@ Arguments: a name, the store, the address, the quorum (hosts with commas between
 the seeds. Each line of output is ``[event, value]``. A line of input ends only the traffic.
 """
 
+import inspect
 import json
 import random
 import sys
@@ -61,6 +62,22 @@ async def listen(messages):
         report(f"from {sender}", number)
 
 
+async def replicate_names(cluster, name):
+    """Add this member to a replica, which is saved if this version can do that."""
+    names = {name}
+
+    def snapshot():
+        return json.dumps(sorted(names)).encode()
+
+    def merge(data):
+        names.update(json.loads(data))
+
+    can_save = "save" in inspect.signature(cluster.replicate).parameters
+    options = {"save": True} if can_save else {}
+    await cluster.replicate("names", snapshot=snapshot, merge=merge, **options)
+    report("replica", sorted(names))
+
+
 async def make_traffic(cluster, name, stop):
     """Call, publish and write in each round. Only the shared keys of odd rounds stay."""
     tokens = cluster.expiring("tokens", ttl=3600) if hasattr(cluster, "expiring") else None
@@ -111,6 +128,8 @@ async def main(name, store, address, quorum, *seeds):
         cluster.answers(DOUBLE)(double)
         cluster.answers(REVERSE)(reverse)
         await cluster.wait_ready()
+        if hasattr(cluster, "replicate"):
+            await replicate_names(cluster, name)
         await cluster.run_once("migrate", migrate)
         cluster.add_cron("tick", "* * * * * *", tick)
         stop = trio.Event()

@@ -166,6 +166,8 @@ def test_an_upgrade_and_a_rollback_lose_nothing_and_repeat_nothing(version, tmp_
     hosts = upgrade_and_roll_back(version, tmp_path)
     check_that_the_stores_have_all_expiring_keys(hosts)
     check_that_each_deploy_ran_its_version(hosts, version)
+    if version in versions_since("0.11"):
+        check_that_the_replica_outlasts_its_processes(hosts)
 
 
 @pytest.mark.parametrize("version", versions_since("0.9"))
@@ -187,3 +189,10 @@ def check_that_the_stores_have_all_expiring_keys(hosts):
     *deployed, old_alone, new_alone = hosts.reports
     assert set(hosts.reports[old_alone]["tokens"][0]) == set(hosts.written(deployed))
     assert set(hosts.reports[new_alone]["tokens"][0]) == set(hosts.written([*deployed, old_alone]))
+
+
+def check_that_the_replica_outlasts_its_processes(hosts):
+    """It passes through both deploys, and the store still has it after the older version's run."""
+    first_two_deploys = {"a0", "b0", "c0", "a1", "b1", "c1"}
+    assert first_two_deploys <= set(hosts.reports["c2"]["replica"][0])
+    assert first_two_deploys <= set(hosts.reports["c4"]["replica"][0])
