@@ -48,6 +48,10 @@ AREAS = {
         "services/_state _runtime/state _api/state.py",
         "services/state api/test_state*.py api/test_clocks.py runtime/test_state*.py",
     ),
+    "replicas": Area(
+        "services/_replicas _runtime/replicas _runtime/store/snapshot*.py _api/replicas.py",
+        "services/replicas runtime/replicas",
+    ),
     "store": Area("_runtime/store", "runtime/store"),
     "topics": Area(
         "services/_topics _runtime/topics _api/topics.py _api/blocking/topics.py",
