@@ -238,5 +238,11 @@ def test_a_real_failure_during_the_healing_is_detected(seed):
 
 
 @pytest.mark.long
+def test_a_host_that_returns_before_each_of_its_workers_was_suspected_fails_nobody():
+    """Here only the doubt about the accuser's whole host keeps a verdict out."""
+    Outage(seed=6, hosts=2, workers=8, seconds=4.7).assert_harmless()
+
+
+@pytest.mark.long
 def test_a_lone_member_that_returns_just_before_its_verdicts_fails_nobody():
     Outage(seed=1, hosts=8, workers=1, seconds=229.09).assert_harmless()
