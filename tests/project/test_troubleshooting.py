@@ -272,6 +272,19 @@ async def joins_fail():
         script.publish("news", b"")
 
 
+async def a_name_may_be_stale(network):
+    async def program(_name):
+        async with open_member(join=["pods:7946"]):
+            await trio.sleep_forever()
+
+    gone = "10.0.0.1", "10.0.0.2"
+    for host in gone:
+        network.add_host(host)
+    network.set_name("pods", *gone)
+    async with network.programs(program, "a", host="10.0.0.9"):
+        await network.run_for(1)
+
+
 def without_numbers(text):
     return re.sub(r"\d+", "0", text)
 
@@ -282,6 +295,7 @@ def test_the_page_quotes_real_log_lines(caplog):
     scenes += a_peer_accepts_no_connection, a_peer_drops_large_values
     scenes += jobs_are_mistaken, a_migration_may_run_twice, a_store_is_locked
     scenes += a_quorum_is_lost, a_peer_lacks_the_quorum, the_only_peer_vanishes
+    scenes += (a_name_may_be_stale,)
     for scene in scenes:
         (network := GossipNetwork()).run(scene, network)
     for scene in (a_loop_hangs, a_seed_is_silent):
