@@ -318,7 +318,8 @@ async def metrics_with_a_failed_member():
         await other.aclose()
         await a.wait_member("b", state="failed")
         registry.register(ClusterCollector(a))
-        a._driver.engine.bump("state_returned")  # an event has no series until it first occurs
+        for event in ("loop_unresponsive", "replica_exchange_failed", "state_returned"):
+            a._driver.engine.bump(event)  # an event has no series until it first occurs
         found = exposed(generate_latest(registry).decode())
         names = f"{PREFIX}gone_timestamp_seconds", f"{PREFIX}events_total"
         return {name: found[name] for name in names}
