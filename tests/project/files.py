@@ -18,7 +18,9 @@ def _tracked() -> tuple[Path, ...]:
         names = listed.stdout.split("\0")[:-1]
     except FileNotFoundError:
         names = []
-    found = [ROOT / name for name in names] or ROOT.rglob("*")
+    found = [ROOT / name for name in names]
+    if not found:  # the environment that make has created is no part of the project
+        found = [path for path in ROOT.rglob("*") if not path.is_relative_to(ROOT / ".venv")]
     return tuple(sorted(path for path in found if path.is_file()))
 
 
