@@ -3,8 +3,8 @@
 Each worker changes the replica ten times a second. For three pauses between
 saves, and at least --seconds, the script sets one shared key after another.
 
-  Written:      MB a second that all workers pass to write calls, which includes
-                SQLite's journal and the shared keys, but no traffic.
+  Written:      MB a second that all workers write to the disk, with SQLite's
+                journal and the shared keys. On a tmpfs, the kernel counts 0.
   Key's delay:  Seconds from setting a shared key until the file has it: the
                 median and the longest of a round.
   Joint stop:   Seconds until all workers have exited, each with a last change
@@ -39,7 +39,7 @@ def query(store, statement, *parameters):
 
 def bytes_written(workers):
     texts = [Path(f"/proc/{worker.process.pid}/io").read_text() for worker in workers]
-    return sum(int(text.partition("wchar:")[2].split()[0]) for text in texts)
+    return sum(int(text.partition("\nwrite_bytes:")[2].split()[0]) for text in texts)
 
 
 def start_workers(children, store, size, count):
