@@ -260,7 +260,9 @@ class Program:
                 try:
                     return future.result(min(slice_seconds, end - monotonic()))
                 except TimeoutError:
-                    if future.done() or monotonic() >= end:  # more than a slice has ended
+                    if future.done():  # the error is its own, or the outcome has just arrived
+                        return future.result()
+                    if monotonic() >= end:
                         raise
                 self._exit_if_over()
                 slice_seconds = _POLL_SECONDS if self.is_ending else FOLLOW_SECONDS

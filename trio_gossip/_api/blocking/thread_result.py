@@ -82,7 +82,9 @@ class ThreadResult(Generic[R]):
         if self._is_set:
             return True
         seconds = -1 if timeout is None else max(timeout, 0.0)  # for a lock, -1 is no limit
-        return self._pending.acquire(timeout=seconds)
+        self._pending.acquire(timeout=seconds)
+        # Not the lock's answer: after a timeout, the outcome can be set before this thread runs.
+        return self._is_set
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
         """Wait for the outcome, and return its error if it has one.
