@@ -222,10 +222,17 @@ def sleepers(monkeypatch):
 @pytest.mark.sockets
 @needs_gil
 def test_a_loop_pauses_for_a_member_that_cannot_run_at_all(sleepers):
+    released = threading.Event()
+
+    def block_member():
+        # The loop watches this thread's CPU clock. A coarse one, as on gVisor, misses a wake-up.
+        compute(0.001)
+        released.wait()
+
     async def main():
         async with open_member("a", "127.0.0.1:0", leave_linger=0) as cluster:
             sleepers.clear()
-            cluster._thread.soon((released := threading.Event()).wait)
+            cluster._thread.soon(block_member)
             try:
                 await compute_until(lambda: sleepers)
             finally:
