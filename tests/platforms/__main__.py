@@ -66,12 +66,14 @@ def run_steps(names):
     CACHE.mkdir(parents=True, exist_ok=True)
     with open(CACHE / "lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
+        if recipes:
+            code = run_recipes(recipes)
+            if code != 0:
+                return code
         if "gvisor" in names:  # a sandbox needs neither the images nor a private machine
             fetch(["gvisor"])
             say("-----", "gvisor")
             on_gvisor.play()
-        if recipes:
-            return run_recipes(recipes)
     return 0
 
 
