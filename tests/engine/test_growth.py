@@ -1,4 +1,8 @@
-"""The engine's work for one claim does not grow with its table. It is counted in lines of code."""
+"""The engine's work for one claim does not grow with its table.
+
+It is counted in lines of Python, so a walk inside ``sorted`` or ``list`` would go unnoticed. Each
+member has a host of its own, because a verdict does visit the workers of the accuser's host.
+"""
 
 import sys
 
