@@ -7,8 +7,9 @@ import pytest
 from tests.engine.bench import address_of, settled
 from tests.engine.service_bench import ServiceBench
 from trio_gossip._model.config.settings import Config
-from trio_gossip._model.errors import ConfigError
-from trio_gossip.codec.messages import Dead, Leave
+from trio_gossip._model.errors import ConfigError, LocalProtocolError
+from trio_gossip.codec._services import EXPIRING_IN_USE, FEATURES_SHIFT
+from trio_gossip.codec.messages import Alive, Dead, Leave
 from trio_gossip.engine import Engine
 
 
@@ -45,3 +46,21 @@ def test_coming_back_cancels_a_leave_that_waits_for_a_service():
     bench.wait(2.0)
     assert bench.engine.local == before
     assert not bench.messages(Dead | Leave)
+
+
+def test_a_member_cannot_declare_itself_failed_and_then_declares_nobody():
+    bench = settled("a")
+    with pytest.raises(LocalProtocolError, match="cannot declare itself failed"):
+        bench.do("declare_failed", ["a", "me"])
+    assert bench.member("a").is_active
+
+
+def test_a_capability_that_is_added_after_a_leave_does_not_bring_the_member_back():
+    bench = settled("a")
+    bench.do("leave", token=1)
+    incarnation = bench.engine.local.incarnation
+    bench.do("add_capability", EXPIRING_IN_USE)
+    bench.wait(1)
+    assert bench.engine.local.features & (EXPIRING_IN_USE >> FEATURES_SHIFT)
+    assert bench.engine.local.incarnation == incarnation
+    assert not bench.messages(Alive)

@@ -301,3 +301,10 @@ def test_service_and_user_messages_fill_a_packet_without_membership_updates():
     assert len(kinds) == 12
     assert kinds.count(b"u") >= 3
     assert kinds.count(b"n") >= 3
+
+
+def test_pinning_a_key_that_is_not_queued_does_not_pin_its_later_message():
+    lane = Lane(10, Drops())
+    lane.pin("key")
+    lane.put("key", b"message")
+    assert lane.find_stranded(set()) == ["key"]

@@ -120,6 +120,14 @@ def test_a_stranger_cannot_make_this_member_ping_another():
     assert not bench.sent
 
 
+@pytest.mark.parametrize(("want_nack", "nacks"), [(True, 1), (False, 0)])
+def test_an_intermediary_sends_a_nack_only_to_a_requester_that_wants_one(want_nack, nacks):
+    bench = watching("x", "a")
+    bench.receive("a", IndirectPing(7, "x", address_of("x"), "a", 400, want_nack=want_nack))
+    bench.wait(0.5)
+    assert len(bench.messages(Nack, to="a")) == nacks
+
+
 def test_an_intermediary_whose_stream_is_blocked_still_waits_for_the_ack():
     bench = watching("x", "a")
     bench.receive("a", IndirectPing(7, "x", address_of("x"), "a", 400))

@@ -1,10 +1,16 @@
 """A queued broadcast is dropped when its last recipient has gone, and no sooner."""
 
+import random
+
 import pytest
 
 from tests.engine.bench import NEVER, UNPROBED, Bench, alive
 from tests.engine.messaging.fetches import LONG, respond_to_fetch
+from tests.engine.service_bench import Echo
+from trio_gossip import Address, Config
+from trio_gossip.codec._memberlist.serf import SERF_KEYS
 from trio_gossip.codec.messages import Announce, Broadcast, Dead
+from trio_gossip.engine import Engine
 from trio_gossip.engine.membership._table import Membership
 
 each_kind = pytest.mark.parametrize(
@@ -141,3 +147,19 @@ def test_changes_in_a_larger_cluster_do_not_search_the_table(monkeypatch):
     monkeypatch.setattr(Membership, "__iter__", lambda _: pytest.fail("the table was searched"))
     fail(bench, "a")
     bench.know("new")
+
+
+def test_with_serfs_format_the_update_of_another_service_is_no_broadcast_and_stays():
+    engine = Engine(
+        Config.lan(name="me", wire="serf"),
+        Address("10.0.0.1", 7946),
+        rng=random.Random(1),
+        packet_limit=1400,
+        services=[Echo(SERF_KEYS)],
+    )
+    engine.start(now=0)
+    engine.call_service(SERF_KEYS, lambda host, _: host.tell("key", b"update"), token=1, now=0)
+    while engine.next_deadline < 5:
+        engine.handle_timeout(now=engine.next_deadline)
+    assert (SERF_KEYS, "key") in engine._context.queue.service
+    assert not engine.statistics().counters.get("broadcast_stranded")
