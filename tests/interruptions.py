@@ -15,8 +15,11 @@ def interrupt_at(moment, function):
     """
     moments_left = moment
 
-    def on_event(_frame, event, _argument):
+    def on_event(_frame, event, argument):
         nonlocal moments_left
+        # Only CPython 3.14 runs a handler here. That bug, gh-148874, leaves any lock held.
+        if event == "c_return" and argument.__name__ == "__enter__" and sys.version_info >= (3, 14):
+            return
         if event in ("call", "c_return"):
             moments_left -= 1
             if moments_left < 0:
