@@ -10,7 +10,8 @@ protobuf. ZeroMQ uses a DEALER and a ROUTER under asyncio. Without keys,
 trio-gossip also echoes a small pydantic model ("typed") and the same fields
 with ask_json. The row "timeout" is the typed call with a timeout, and the row
 "deadline" is a call of bytes with one. "grpc.sync" is synchronous gRPC with a
-pool of threads on each side.
+pool of threads on each side. The last table shows what a timeout and types
+each add to a call of bytes on asyncio, beside grpc.aio.
 
 All processes stay alive, and the contenders alternate in short rounds, so a
 change of load affects all of them alike. Each ratio is the median of the
@@ -81,6 +82,13 @@ FIELDS = {"room": "lobby", "player": 17, "word": "gossip", "squares": [3, 4, 5, 
 MODEL = Move(**FIELDS)
 TYPED = Call("typed", Move, Move)
 ECHOES = {"ask_json": FIELDS, "typed": MODEL, "timeout": MODEL}
+STYLES = [
+    ("bytes", "ask", "ask"),
+    ("bytes with a timeout", "deadline", "deadline"),
+    ("typed", "typed", "ask"),
+    ("typed with a timeout", "timeout", "deadline"),
+]
+"""The label of each style of call, its method here, and the nearest method of gRPC."""
 
 
 # -- client and server processes --------------------------------------------------------
@@ -330,6 +338,11 @@ def spread(values, digits=0):
     return f"{middle:,.{digits}f} ({low:,.{digits}f} to {high:,.{digits}f})"
 
 
+def divide(ours, other):
+    """Return the ratio of two figures within each round."""
+    return [a / b for a, b in zip(ours, other, strict=True)]
+
+
 def targets():
     """Yield the figure, the two rows whose ratio is taken, and the bound of that ratio."""
     for method in ("ask", "ask_any"):
@@ -365,9 +378,24 @@ def print_results(rows):
     print()
     for figure, ours, other, bound in targets():
         if ours in rows and other in rows:
-            ratios = [a / b for a, b in zip(rows[ours][figure], rows[other][figure], strict=True)]
+            ratios = divide(rows[ours][figure], rows[other][figure])
             label = f"{figure} of {' '.join(ours)} / {other[other[0] == ours[0]]}"
             print_ratio(label, ratios, figure, bound)
+
+
+def print_styles(rows):
+    """Print the latency of each style of call on asyncio, beside plain bytes and grpc.aio."""
+    if ("asyncio", "ask") not in rows:
+        return
+    plain = rows["asyncio", "ask"]["latency"]
+    print(f"\n{'on asyncio':21}{'one call, us':>24}{'/ bytes':>22}{'/ grpc.aio':>22}")
+    for label, method, grpc_method in STYLES:
+        latency = rows["asyncio", method]["latency"]
+        line = f"{label:21}{spread(latency):>24}{spread(divide(latency, plain), 2):>22}"
+        if ("grpc.aio", grpc_method) in rows:
+            grpc_latency = rows["grpc.aio", grpc_method]["latency"]
+            line += f"{spread(divide(latency, grpc_latency), 2):>22}"
+        print(line)
 
 
 def start_pairs(kinds, stack, seconds):
@@ -388,7 +416,7 @@ def methods_of(kind):
         return ["ask"] if kind == "zeromq" else ["ask", "deadline"]
     if kind.endswith("+keys"):
         return ["ask", "ask_any"]
-    return ["ask", "ask_any", *ECHOES, *(["deadline"] if kind == "threads" else [])]
+    return ["ask", "ask_any", *ECHOES, "deadline"]
 
 
 def compare(kinds, rounds, seconds):
@@ -406,6 +434,7 @@ def compare(kinds, rounds, seconds):
                 for name, value in figures.items():
                     rows[kind, method][name].append(value)
     print_results(rows)
+    print_styles(rows)
 
 
 # -- what applications mostly do --------------------------------------------------------
@@ -451,7 +480,7 @@ def alternate(ours, other, rounds):
 
 
 def print_comparison(label, figure, bound, ours, other):
-    print_ratio(label, [a / b for a, b in zip(ours, other, strict=True)], figure, bound)
+    print_ratio(label, divide(ours, other), figure, bound)
     print(f"    {spread(ours)} against {spread(other)} {UNITS[figure]}", flush=True)
 
 

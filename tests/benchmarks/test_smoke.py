@@ -14,7 +14,7 @@ TIMEOUT_SECONDS = 300
 
 OPTIONS = {
     "broadcast": "--quick --only single --rounds 1",
-    "calls": "--quick --kinds trio",
+    "calls": "--quick --kinds trio asyncio",
     "crypto": "--quick --only packets --rounds 2 --turns 50",
     "detection": "--quick --nodes 4 --profile lan --kills 1",
     "everyday": "--quick rooms calls busy idle",
