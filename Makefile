@@ -189,7 +189,7 @@ format: $(LINT_STAMP)
 
 cover: $(STAMP)
 	$(BIN)/coverage erase
-	$(BIN)/coverage run -m pytest -q -n $(JOBS) -m "not slow and not peers"
+	$(BIN)/coverage run -m pytest -q -n $(TESTERS) --dist worksteal -m "not slow and not peers" $(HANGS)
 	$(BIN)/coverage combine -q
 	$(BIN)/coverage report --include='trio_gossip/engine/*' --fail-under=100
 	$(BIN)/coverage report --fail-under=95

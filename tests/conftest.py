@@ -7,6 +7,7 @@ the same examples in every run, however busy the machine is.
 from __future__ import annotations
 
 import gc
+import os
 import signal
 from pathlib import Path
 
@@ -123,6 +124,17 @@ def pytest_collection_modifyitems(items):
         on_sockets = item.get_closest_marker("sockets") is not None
         if is_async and not on_sockets and item.path.parent in ON_VIRTUAL_TIME:
             item.add_marker(pytest.mark.trio(run=run_on_virtual_time), append=False)
+
+
+@pytest.fixture
+def unmeasured_children(monkeypatch):
+    """Keep ``make cover`` out of the test's child processes.
+
+    coverage.py imports modules of its own, and a fork can copy one of its locks while it is held.
+    """
+    for name in list(os.environ):
+        if name.startswith("COVERAGE"):
+            monkeypatch.delenv(name)
 
 
 @pytest.fixture

@@ -36,6 +36,9 @@ def test_the_example_tests_pass(tmp_path, version):
 @pytest.mark.parametrize("version", versions_since("0.6"))
 def test_each_part_of_the_example_tests_passes(tmp_path, version, part):
     """Each part has its own ``pytest.ini``."""
+    if part in ("chat", "rolling_deploy"):
+        for package in ("fastapi", "httpx", "pytest_asyncio"):
+            pytest.importorskip(package)
     assert " passed" in run(unpack(version, tmp_path, ["docs/examples"]), "-m", "pytest", part)
 
 

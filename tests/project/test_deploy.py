@@ -17,6 +17,7 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
+from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import click
@@ -269,6 +270,17 @@ def read(address: str, token: str = "") -> str:
         return response.read().decode()
 
 
+async def probe_until_passed(address: str) -> str:
+    """Repeat a probe while it gets 503, because a seed sees a member before that is ready."""
+    while True:
+        try:
+            return await in_thread(read, address)
+        except HTTPError as error:
+            error.close()
+            if error.code != 503:
+                raise
+
+
 @pytest.mark.long
 @pytest.mark.sockets
 async def test_the_agent_serves_health_checks_without_a_token(monkeypatch, socket_folder):
@@ -509,7 +521,7 @@ async def test_the_program_joins_serves_health_checks_and_leaves_on_sigterm(reci
                 process = await nursery.start(start)
                 await seed.wait_member(name)
                 for path in probes():
-                    assert await in_thread(read, f"http://{http}{path}")
+                    assert await probe_until_passed(f"http://{http}{path}")
                 assert name in await in_thread(read, f"http://{http}/members", SECRET)
                 process.terminate()
                 await seed.wait_member(name, state="left")
@@ -519,6 +531,7 @@ async def test_the_program_joins_serves_health_checks_and_leaves_on_sigterm(reci
 @pytest.mark.long
 @pytest.mark.sockets
 async def test_each_uvicorn_worker_joins_and_leaves_when_the_server_is_stopped(secrets):
+    pytest.importorskip("uvicorn")
     keyring, http = secrets / "cluster.keys", unused_address()
     command = [*command_of_the_image(secrets, "web"), "--port", http.partition(":")[2]]
     with trio.fail_after(PATIENCE):

@@ -195,6 +195,7 @@ sys.exit(-child.exitcode)
 
 
 @pytest.mark.long
+@pytest.mark.usefixtures("unmeasured_children")
 def test_each_kind_of_process_exit_gives_the_expected_event_and_exit_code():
     ends = {}
     with start_member("a", HERE) as a, a.events() as events:

@@ -83,6 +83,7 @@ import tempfile, trio
 def missing(*_):
     raise NotImplementedError
 asyncio.SelectorEventLoop.add_signal_handler = missing
+nonblock = os.O_NONBLOCK
 for each in (
     "geteuid getegid getgroups fork register_at_fork "
     "O_NONBLOCK O_NOCTTY O_DIRECTORY O_CLOEXEC"
@@ -102,7 +103,8 @@ with tempfile.TemporaryDirectory() as folder:
     os.chmod(path, 0o666)  # the mode that Windows reports
     assert read_keys(path) == keys
     asyncio.run(main(path))
-start_member(**arguments).close()
+    start_member(**arguments).close()
+    os.O_NONBLOCK = nonblock  # later Pythons need it on Linux to remove the folder
 """
 
 TERM, INT = -signal.SIGTERM, -signal.SIGINT
@@ -263,6 +265,7 @@ loop.run_forever()
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", PROGRAMS)
+@pytest.mark.usefixtures("unmeasured_children")
 def test_a_process_ends_as_expected_and_its_member_leaves(name):
     code, status, output = PROGRAMS[name]
     with start_member("a", HERE, config=QUICK) as a:

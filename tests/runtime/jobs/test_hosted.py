@@ -88,7 +88,8 @@ def test_a_consumer_that_loses_every_cancellation_in_wait_for_is_stopped():
             begun.set()
             while not gives_up.is_set():
                 queue.put_nowait(None)
-                await asyncio.wait_for(queue.get(), PATIENCE)
+                # From Python 3.12 on, `wait_for` makes no task, and this loop would never yield.
+                await asyncio.wait_for(asyncio.create_task(queue.get()), PATIENCE)
 
         async with open_member("a", HERE) as a:
             gives_up, offer = (

@@ -335,6 +335,7 @@ async def test_an_agent_keeps_the_keys_of_a_program(path):
         assert cluster.shared.get("key") == b"value"
 
 
+@pytest.mark.usefixtures("unmeasured_children")
 def test_nothing_of_the_store_is_imported_without_one():
     code = """
 import sys
