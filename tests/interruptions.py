@@ -7,6 +7,16 @@ class Interrupt(BaseException):
     """Stands in for KeyboardInterrupt, which would end the test run if it escaped."""
 
 
+def is_start_of_with(frame, c_function):
+    """Return whether a ``with`` statement has made this call. Python reports those from 3.14 on.
+
+    Only CPython 3.14 runs a signal handler there. That bug, gh-148874, can leave any lock held.
+    """
+    if frame.f_code.co_name == "__enter__":
+        return False  # an ordinary call, as in threading.Condition
+    return c_function.__name__ == "__enter__"
+
+
 def interrupt_at(moment, function):
     """Call a function, and raise at the given one of its moments. Return whether that came.
 
@@ -15,10 +25,9 @@ def interrupt_at(moment, function):
     """
     moments_left = moment
 
-    def on_event(_frame, event, argument):
+    def on_event(frame, event, argument):
         nonlocal moments_left
-        # Only CPython 3.14 runs a handler here. That bug, gh-148874, leaves any lock held.
-        if event == "c_return" and argument.__name__ == "__enter__" and sys.version_info >= (3, 14):
+        if event == "c_return" and is_start_of_with(frame, argument):
             return
         if event in ("call", "c_return"):
             moments_left -= 1
