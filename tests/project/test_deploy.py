@@ -271,13 +271,14 @@ def read(address: str, token: str = "") -> str:
 
 
 async def probe_until_passed(address: str) -> str:
-    """Repeat a probe while it gets 503, because a seed sees a member before that is ready."""
+    """Return a probe's response. Readiness is retried, because a seed sees a member before that."""
     while True:
         try:
             return await in_thread(read, address)
         except HTTPError as error:
             error.close()
-            if error.code != 503:
+            is_unready = error.code == 503 and "/readyz" in address
+            if not is_unready:
                 raise
 
 
