@@ -8,12 +8,12 @@ dialled. ``docs/internals/wire.rst`` specifies the format.
 from __future__ import annotations
 
 from enum import IntEnum
-from hashlib import blake2b
 from struct import Struct
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from trio_gossip._model.locator import QUERY_PREFIX
 from trio_gossip._model.seeds import SIGNPOST_PORTS
+from trio_gossip._util.checksum import blake2b
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

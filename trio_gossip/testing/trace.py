@@ -11,7 +11,6 @@ shown among the records, but are not hashed, so what a test observes does not ch
 from __future__ import annotations
 
 from collections import deque
-from hashlib import blake2b
 from heapq import merge
 from operator import itemgetter
 from typing import TYPE_CHECKING, Final, TypeAlias
@@ -23,6 +22,7 @@ from trio_gossip._model.events import (
     MessageReceived,
     NameConflict,
 )
+from trio_gossip._util.checksum import blake2b
 from trio_gossip._util.text import visible
 from trio_gossip.codec import DecodeError
 from trio_gossip.codec._registry import reader_of

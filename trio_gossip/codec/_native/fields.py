@@ -10,7 +10,6 @@ from __future__ import annotations
 import ipaddress
 import re
 from functools import lru_cache
-from hashlib import blake2b
 from struct import Struct
 from typing import Final, NoReturn
 
@@ -21,6 +20,7 @@ from trio_gossip._model.members import (
     META_BYTES_MAX,
     NAME_BYTES_MAX,
 )
+from trio_gossip._util.checksum import blake2b
 from trio_gossip.codec._base import DecodeError
 
 _LIFE: Final = re.compile(

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import hashlib
 from typing import TYPE_CHECKING, Final
 
+from trio_gossip._util.checksum import blake2b
 from trio_gossip._util.lru import LRUDict
 from trio_gossip.codec.messages import Broadcast
 
@@ -85,4 +85,4 @@ class BroadcastRelay:
 
 
 def _digest(payload: bytes) -> bytes:
-    return hashlib.blake2b(payload, digest_size=12).digest()
+    return blake2b(payload, digest_size=12).digest()

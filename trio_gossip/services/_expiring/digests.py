@@ -8,9 +8,9 @@ less memory than a pair, sorts the rows for the cut, and leaves only the hashes 
 from __future__ import annotations
 
 from bisect import bisect_left, insort
-from hashlib import blake2b
 from typing import Final
 
+from trio_gossip._util.checksum import blake2b
 from trio_gossip.engine._plane import SUM_MASK
 from trio_gossip.services._expiring.rows import HEAD
 

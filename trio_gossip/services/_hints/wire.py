@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from enum import IntEnum
-from hashlib import blake2b
 from struct import Struct
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from trio_gossip._util.checksum import blake2b
 from trio_gossip.codec import DecodeError
 
 if TYPE_CHECKING:
