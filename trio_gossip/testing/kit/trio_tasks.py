@@ -95,6 +95,12 @@ def pause_with(gate: Gate) -> None:
     _PAUSER.task_spawned(trio.lowlevel.current_task())
 
 
+def is_put_off(task: trio.lowlevel.Task) -> bool:
+    """Return whether a task has been woken, but takes its step only when its process resumes."""
+    gate: Gate | None = getattr(task.coro, "gate", None)
+    return gate is not None and task in gate.stopped_tasks
+
+
 async def _stop_while_shut(gate: Gate) -> None:
     """Make the current task and its nurseries stop while a gate is shut, also if it is shut now."""
     task = trio.lowlevel.current_task()
