@@ -6,7 +6,6 @@ import sys
 from contextlib import ExitStack
 
 import pytest
-import trio
 
 from tests.cli.processes import PATIENCE, environment
 from tests.hosts import hosts
@@ -31,7 +30,7 @@ def both_families(monkeypatch):
         return socket.getaddrinfo(host, port, flags=socket.AI_NUMERICHOST)
 
     monkeypatch.setattr(ports, "has_address", lambda _: True)
-    monkeypatch.setattr(trio.socket, "getaddrinfo", look_up_literals)
+    monkeypatch.setattr(ports, "getaddrinfo", look_up_literals)
 
 
 @pytest.mark.parametrize(

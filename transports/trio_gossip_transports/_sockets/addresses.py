@@ -7,9 +7,8 @@ import ipaddress
 import socket
 from typing import TYPE_CHECKING, TypeAlias, cast
 
-import trio
-
 from trio_gossip._model.addresses import Address, canonical_host
+from trio_gossip._util.blocking_work import getaddrinfo
 from trio_gossip._util.logs import get_logger
 
 if TYPE_CHECKING:
@@ -56,9 +55,7 @@ async def look_up(
         ValueError: ``host`` is not a valid host name (a UnicodeError).
     """
     try:
-        found = await trio.socket.getaddrinfo(
-            host, port, family=family, type=socket.SOCK_STREAM, flags=flags
-        )
+        found = await getaddrinfo(host, port, family=family, flags=flags)
     except RuntimeError as error:  # the host's thread limit prevents a resolver thread
         raise OSError(errno.EAGAIN, f"cannot look up {host!r}: {error}") from error
     # The other address type, (int, bytes), occurs only in Python builds without IPv6.

@@ -16,6 +16,7 @@ from trio_gossip._model.addresses import Address, is_ip
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.locator import ServiceRecord
 from trio_gossip._process.fork import close_in_children, loading
+from trio_gossip._util.blocking_work import lookup_threads
 from trio_gossip._util.run_mark import find_test_run
 from trio_gossip_transports._sockets.accept import Accepter
 from trio_gossip_transports._sockets.advertise import is_local
@@ -178,4 +179,4 @@ class SocketLocator:
                 for record, host in zip(found, hosts, strict=True)
             ]
 
-        return lambda name: trio.to_thread.run_sync(look_up, name, abandon_on_cancel=True)
+        return lambda name: lookup_threads.run(look_up, name)

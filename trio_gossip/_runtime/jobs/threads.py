@@ -118,8 +118,11 @@ class Threads:
 
     async def _wait_briefly(self, returned: threading.Event) -> None:
         """Hold the kit's clock long enough for a singleton's thread to return an awaitable."""
+        limiter = trio.CapacityLimiter(1)  # the program's threads may fill the default one
         async with self.waiting():
-            await trio.to_thread.run_sync(returned.wait, 0.25, abandon_on_cancel=True)
+            await trio.to_thread.run_sync(
+                returned.wait, 0.25, abandon_on_cancel=True, limiter=limiter
+            )
 
     async def _stop_thread(self, run: RunState, thread: Future[Any]) -> bool:
         """Tell the thread of a cancelled run to stop, and wait for its outcome.
@@ -130,6 +133,7 @@ class Threads:
         if thread.cancel():
             return False
         run.stopping.set()
+        run.is_in_thread = True
         run.thread = thread
         ended = trio.Event()
         thread.add_done_callback(in_this_run(ended.set))
