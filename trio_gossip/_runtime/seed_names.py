@@ -159,8 +159,8 @@ class NameWatch:
         """Hold readiness back while a name's answer may be stale. Then watch the name."""
         async with joining:
             try:
-                # A worker that has joined an established neighbour founds no cluster.
-                if not await self._finder.has_established_peer():
+                # A worker that has joined a neighbour which is past this wait founds no cluster.
+                if not await self._finder.has_established_peer(seed.given.address.host):
                     await self._follow_stale_name(text, seed)
             finally:
                 self._finding.stale_names -= 1
@@ -189,7 +189,8 @@ class NameWatch:
             while self._is_needed(text, seed) and not self._finding.lists_own_host(tried):
                 await trio.sleep(FIRST_LOOK_UP)
                 await attempt()
-                if await self._finder.has_established_peer():  # it was busy, or has waited itself
+                # A neighbour may have been busy, or may have ended its own wait since.
+                if await self._finder.has_established_peer(seed.given.address.host):
                     break
         if patience.cancelled_caught:
             with trio.move_on_at(self._stale_until + self._driver.config.stream_timeout):

@@ -182,17 +182,20 @@ class Finder(Feature):
         self._readiness.set_awaits_only_dns(self.finding.awaits_only_dns)
         return self._ending_join()
 
-    def joined_peer(self) -> None:
+    def joined_peer(self, seed_host: str = "") -> None:
         """Handle a successful join through one address. The join of other seeds may continue."""
         if self._is_native and self._readiness.is_searching:
             self._readiness.record_peer_joined(self._ask_peers)
 
-    async def has_established_peer(self) -> bool:
-        """Return whether one of the oldest peers says in time that it is established."""
+    async def has_established_peer(self, seed_host: str = "") -> bool:
+        """Return whether one of the oldest peers says in time that it is established.
+
+        With ``seed_host``, only the peers that can vouch for that name count.
+        """
         if not self._is_native:  # the other protocols have no such question
             return False
         with trio.move_on_after(ASK_PEERS_SECONDS):
-            return await self._refusals.has_established_peer()
+            return await self._refusals.has_established_peer(seed_host)
         return False
 
     async def _ask_peers(self) -> None:

@@ -1,11 +1,13 @@
 """The readiness of a member that its own cluster refuses.
 
 ``services/_finding/finding.py`` has the rules. They depend on whether one of the member's peers is
-ready, which this module finds out with a built-in call.
+ready, which this module finds out with a built-in call. A member that waits for DNS makes the same
+call, and names its seed; see ``services/_finding/vouching.py``.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
@@ -30,8 +32,15 @@ logger = get_logger("trio_gossip.joining")
 ESTABLISHED: Final = "trio-gossip established"
 """Name of the built-in RPC handler that says whether a member has found or founded its cluster."""
 
+_YES: Final = b"yes"
+_NO: Final = b""
+_ABSTAIN: Final = b"abstain"
+"""The response of a member that cannot vouch for the seed that the request names."""
+
 PEERS_ASKED: Final = 3
-"""Number of its oldest peers that a refused or joining member asks whether they are established."""
+"""Number of its oldest peers that a refused or joining member asks whether they are established.
+In a wait for DNS, the next oldest replaces each peer that cannot vouch for the seed.
+"""
 
 ASKERS_MAX: Final = 1024
 """Maximum number of these questions that a member handles concurrently. It refuses more as busy."""
@@ -85,31 +94,45 @@ class RefusalJudge:
         elif reported is not None and finding.standing is Standing.ACCEPTED:
             logger.warning("no member of this cluster refuses this one any more")
 
-    async def _respond(self, _: Question) -> bytes:
-        return b"yes" if self._is_established else b""
+    async def _respond(self, question: Question) -> bytes:
+        seed_host = question.payload.decode(errors="replace")
+        if seed_host and not self._finding.vouching.can_vouch(seed_host):
+            return _ABSTAIN
+        return _YES if self._is_established else _NO
 
-    async def has_established_peer(self) -> bool:
-        """Ask the oldest peers concurrently, and return as soon as one says it is established."""
+    async def has_established_peer(self, seed_host: str = "") -> bool:
+        """Ask the oldest peers concurrently, and return as soon as one says it is established.
+
+        With ``seed_host``, only the peers that can vouch for that name count.
+        """
         host = self._host
+        peers = [member for member in host.engine.members() if member.name != host.config.name]
+        peers.sort(key=lambda member: member.life)
+        unasked = deque(peers[PEERS_ASKED:])
         found = False
 
         async def ask(member: Member) -> None:
             nonlocal found
-            with trio.move_on_after(host.config.stream_timeout), suppress(GossipError):
-                if await self._is_ready(member):
-                    found = True
-                    nursery.cancel_scope.cancel()
+            response = await self._ask(member, seed_host)
+            # In a reload, other programs of the host may be older than the old workers.
+            while response == _ABSTAIN and unasked:
+                response = await self._ask(unasked.popleft(), seed_host)
+            if response not in (_NO, _ABSTAIN):
+                found = True
+                nursery.cancel_scope.cancel()
 
-        peers = [member for member in host.engine.members() if member.name != host.config.name]
-        peers.sort(key=lambda member: member.life)
         async with ProtectedNursery() as nursery:
             for member in peers[:PEERS_ASKED]:
                 nursery.start_soon(ask, member)
         return found
 
-    async def _is_ready(self, member: Member) -> bool:
-        try:
-            return bool(await self._client.ask(member, ESTABLISHED, b""))
-        except QuestionRefusedError as error:
-            # An older member, which has no such handler, is always ready.
-            return error.reason in ("no handler", "unsupported")
+    async def _ask(self, member: Member, seed_host: str) -> bytes:
+        """Return a peer's response. A peer that gives none does not count as established."""
+        with trio.move_on_after(self._host.config.stream_timeout), suppress(GossipError):
+            try:
+                return await self._client.ask(member, ESTABLISHED, seed_host.encode())
+            except QuestionRefusedError as error:
+                # An older member, which has no such handler, is always ready.
+                if error.reason in ("no handler", "unsupported"):
+                    return _YES
+        return _NO

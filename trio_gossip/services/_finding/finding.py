@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Final
 from trio_gossip._util.lru import LRUDict
 from trio_gossip.services._finding.place import Place, Refusal
 from trio_gossip.services._finding.silence import Silence
+from trio_gossip.services._finding.vouching import Vouching
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -99,6 +100,7 @@ class Finding:
         joins: The number of joins that are under way.
         own_host: The place of this member's host, if the member has chosen its port by itself.
         silence: The seeds that have led to no other host.
+        vouching: The seeds for which this member may end a neighbour's wait for DNS.
     """
 
     def __init__(self, peers: Peers, config: Config, *, can_search: bool) -> None:
@@ -113,6 +115,7 @@ class Finding:
         """The number of ``joins`` that only wait for DNS to give a newer answer."""
         self.own_host: Place | None = None
         self.silence = Silence(peers)
+        self.vouching = Vouching(peers.table)
         self._refusal: Refusal | None = None
         self._wait_until = -math.inf
         """Until when this member waits for a cluster that has refused it, and may be restarting."""
@@ -152,6 +155,12 @@ class Finding:
         self.joins += 1
         if self.stage is StartStage.NEW:
             self.stage = StartStage.SETTLED if has_had_peers else StartStage.JOINING
+
+    def record_seed(self, host: str, *, is_remembered: bool) -> None:
+        """Record a seed of a join that has begun."""
+        # Only the first joins wait for DNS, and only for the seeds that they remember.
+        holds_start = is_remembered and self.stage is StartStage.JOINING
+        self.vouching.record_seed(host, holds_start=holds_start)
 
     def end_join(self) -> None:
         """Count a join that has ended. The rounds that follow come in quick succession."""
