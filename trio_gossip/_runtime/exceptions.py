@@ -22,7 +22,7 @@ def raise_unwrapped(group: BaseExceptionGroup[BaseException]) -> NoReturn:
         raise error
     finally:
         # Raising inside the caller's `except` block has made the group the error's context.
-        error.__context__ = context
+        object.__setattr__(error, "__context__", context)  # the error may be frozen
         del error, context  # the traceback refers to this frame, which would be a reference cycle
 
 

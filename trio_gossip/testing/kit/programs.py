@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import trio
 
+from trio_gossip._util.notes import add_note
 from trio_gossip.testing.kit.members import AGREEMENT
 from trio_gossip.testing.kit.receivers import RECEIVERS
 from trio_gossip.testing.kit.tasks import is_cancellation, new_event, time_limit
@@ -89,7 +90,7 @@ class ProgramRun:
 
     def _report(self, error: BaseException) -> None:
         if not self.tasks.is_dead:  # a really killed process would not have run its cleanup
-            error.add_note(f"raised in the simulated process {self.tasks.name!r}")
+            add_note(error, f"raised in the simulated process {self.tasks.name!r}")
             self.fail(error)
 
     async def wait_started(self) -> None:
