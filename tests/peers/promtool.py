@@ -19,11 +19,12 @@ needs_prometheus = pytest.mark.skipif(
 )
 
 
-def check_rules(folder, series, **tests):
-    """Run promtool's tests with the alerts, on series that have a value for each minute."""
-    case = {"interval": "1m", "input_series": series, **tests}
+def check_rules(folder, series, *, step="1m", evaluation_interval="1m", **tests):
+    """Run promtool's tests with the alerts, on series that have a value for each step."""
+    case = {"interval": step, "input_series": series, **tests}
     file = folder / "cases.yaml"
-    file.write_text(yaml.safe_dump({"rule_files": [str(RULES)], "tests": [case]}))
+    settings = {"rule_files": [str(RULES)], "evaluation_interval": evaluation_interval}
+    file.write_text(yaml.safe_dump({**settings, "tests": [case]}))
     command = ["promtool", "test", "rules", file]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
