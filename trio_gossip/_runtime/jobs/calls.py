@@ -364,7 +364,7 @@ class JobCalls(ABC):
         """Warn of a run that does not stop when told to, and cancel it again."""
         while True:
             await trio.sleep(max(self._host.config.job_patience, 1.0))
-            self.reports.stuck(run.key)
+            self.reports.stuck(run.key, is_in_thread=run.is_in_thread)
             run.cancel_again()
             # A thread cannot be cancelled. Ending the wait for it lets another member take the job
             # over, or lets a once-only call go on without its thread.

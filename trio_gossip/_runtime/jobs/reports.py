@@ -128,10 +128,14 @@ class Reports:
             text += f" {_date(old_due)}; the period of {_date(skipped)} was before the change"
             self._warn("job_rescheduled", key, f"{text}, and does not run")
 
-    def stuck(self, key: str) -> None:
+    def stuck(self, key: str, *, is_in_thread: bool) -> None:
         """Warn of a run that does not stop."""
+        if is_in_thread:
+            advice = "a thread must check current_job()"
+        else:
+            advice = "it ignores the cancellation, or waits in a cleanup or a blocking call"
         text = f"the job {key!r} was told to stop {self._host.config.job_patience:g} s ago"
-        self._warn("job_stuck", key, f"{text} and still runs; a thread must check current_job()")
+        self._warn("job_stuck", key, f"{text} and still runs; {advice}")
 
     def set_back(self, key: str, position: int, now: int) -> None:
         """Warn of a schedule that was ahead of the local clock."""

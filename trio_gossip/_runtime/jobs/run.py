@@ -100,6 +100,8 @@ class RunState:
         self.outlives_exit = spec.is_added or not spec.is_singleton
         self.thread: Future[Any] | None = None
         """The end of the thread that the run waits for after its cancellation."""
+        self.is_in_thread = False
+        """Whether the cancellation has found the run in a thread, possibly the program's own."""
         self.cause: str | None = None
         """The text of the run's cancellation: empty if there is none, and None if unknown."""
         self.received: set[str] = set()
