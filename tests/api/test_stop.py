@@ -280,3 +280,25 @@ async def test_a_failed_member_stops_retrying_its_seeds_during_a_slow_cleanup(sc
     with pytest.raises(OSError, match="network is down"):
         await program()
     assert scene.transport.late_lookups == 0
+
+
+async def test_serve_cluster_raises_the_bare_error_after_the_program_has_cancelled_it(
+    scene, caplog
+):
+    async def serve(task_status):
+        with pytest.raises(OSError, match="network is down"):
+            await serve_cluster(config_of("a"), scene.transport, task_status=task_status)
+
+    async with trio.open_nursery() as nursery:
+        scene.a = await nursery.start(serve)
+        await scene.start_shielded("job", trio.sleep_forever)
+        scene.transport.broken.set()
+        await wait_in_task("Cluster.events", scene.a)
+        nursery.cancel_scope.cancel()
+    assert "the member crashed while" in caplog.text
+
+
+async def test_a_stopped_member_does_not_promise_to_offer_a_job_again(scene, caplog):
+    async with scene.member() as a:
+        await scene.start_shielded("job", lambda: a.wait_member("nobody"))
+    assert "the job 'work' raised an error after its member had stopped" in caplog.text

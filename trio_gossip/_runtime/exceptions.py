@@ -6,6 +6,8 @@ from typing import NoReturn
 
 import trio
 
+from trio_gossip._model.error_groups import errors_in
+
 
 def raise_unwrapped(group: BaseExceptionGroup[BaseException]) -> NoReturn:
     """Raise the only error in a nursery's exception group, or the group if it has several.
@@ -13,7 +15,7 @@ def raise_unwrapped(group: BaseExceptionGroup[BaseException]) -> NoReturn:
     Cancellations of sibling tasks do not count. Only one level is unwrapped, so an error that is
     itself a group (a ``JoinError``) is raised intact.
     """
-    errors = [error for error in group.exceptions if not isinstance(error, trio.Cancelled)]
+    errors = [error for error in group.exceptions if not _is_cancellation(error)]
     if len(errors) > 1:
         raise group
     error = errors[0] if errors else group.exceptions[0]
@@ -24,6 +26,11 @@ def raise_unwrapped(group: BaseExceptionGroup[BaseException]) -> NoReturn:
         # Raising inside the caller's `except` block has made the group the error's context.
         object.__setattr__(error, "__context__", context)  # the error may be frozen
         del error, context  # the traceback refers to this frame, which would be a reference cycle
+
+
+def _is_cancellation(error: BaseException) -> bool:
+    """Return whether a task was only cancelled. One with a nursery of its own raises a group."""
+    return all(isinstance(inner, trio.Cancelled) for inner in errors_in(error))
 
 
 def is_request_to_stop(error: BaseException) -> bool:

@@ -1,7 +1,7 @@
 """The time limit for calls that wait for a member which has stopped.
 
-A stopped member waits for its tasks, and then wakes the waiting calls. In that order, the error
-that has stopped the member reaches the program before a mere ``ClusterStoppedError`` can.
+A stopped member waits for its tasks, and then wakes the waiting calls. That order gives the error
+that has stopped the member the time to cancel those calls, so that they raise no error beside it.
 
 But those tasks include the program's handlers and jobs, and the cleanup of one of them may itself
 be waiting for the member. So if the tasks take long, this timer wakes the calls first. The tasks

@@ -182,7 +182,7 @@ class Finder(Feature):
         self._readiness.set_awaits_only_dns(self.finding.awaits_only_dns)
         return self._ending_join()
 
-    def joined_peer(self, seed_host: str = "") -> None:
+    def joined_peer(self) -> None:
         """Handle a successful join through one address. The join of other seeds may continue."""
         if self._is_native and self._readiness.is_searching:
             self._readiness.record_peer_joined(self._ask_peers)

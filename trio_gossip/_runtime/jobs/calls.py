@@ -316,7 +316,9 @@ class JobCalls(ABC):
 
     def _log_error(self, spec: JobSpec) -> None:
         self._host.bump("job_raised")
-        if spec.schedule:
+        if self._host.stopped:
+            text = "the job %r raised an error after its member had stopped"
+        elif spec.schedule:
             text = "the periodic job %r raised an error; it runs again next period"
         elif spec.is_once:
             text = "the once-only job %r raised an error"
