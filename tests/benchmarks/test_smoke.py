@@ -21,6 +21,7 @@ OPTIONS = {
     "exchange": "--nodes 10",
     "floods": "--quick --seconds 0.5 --calm 0.8 --sealed --only replayed",
     "loopback": "--quick --only fleet --rounds 1",
+    "memory": "--quick --only expiring-large unread-streams",
     "quorum": "--sizes 4 --seconds 1 --seeds 1",
     "rotation": "--members 3",
     "simulation": "--quick --rounds 1",
