@@ -53,6 +53,12 @@ class _StreamReader:
     def close(self) -> None:
         """Cancel the call, and drop the unread items."""
         self._fail(LocalProtocolError("a stream can only be read inside its block"))
+        # Another thread may be in the middle of a read, and must not see a part of the bytes.
+        if self._waiting.acquire(blocking=False):
+            try:
+                self._inlet.discard()
+            finally:
+                self._waiting.release()
 
     def _fail(self, error: Exception) -> None:
         """Cancel the call, and make every further read raise ``error``."""
@@ -74,8 +80,7 @@ class _StreamReader:
             batch = self._inlet.take()
         except AnswerError as error:
             # An exception that the declaration lists reaches the caller as itself.
-            raised = self._call._as_declared(error) if self._call else error
-            raise raised from None
+            raise (self._call._as_declared(error) if self._call else error) from None
         if batch is None:
             raise end
         self._batch.extend(batch)

@@ -25,7 +25,8 @@ def raise_unwrapped(group: BaseExceptionGroup[BaseException]) -> NoReturn:
     finally:
         # Raising inside the caller's `except` block has made the group the error's context.
         object.__setattr__(error, "__context__", context)  # the error may be frozen
-        del error, context  # the traceback refers to this frame, which would be a reference cycle
+        # The traceback refers to this frame, which would be a reference cycle.
+        del error, context, errors, group
 
 
 def _is_cancellation(error: BaseException) -> bool:

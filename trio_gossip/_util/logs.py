@@ -145,6 +145,7 @@ class _Relay:
                 # Many handlers stop working once the interpreter has begun to exit.
                 if logging.raiseExceptions and threading.main_thread().is_alive():
                     traceback.print_exc()
+            del record, context  # a traceback would keep its call's request until the next record
             with self._changed:
                 self._records.popleft()
                 self._changed.notify_all()

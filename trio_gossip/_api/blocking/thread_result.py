@@ -96,6 +96,14 @@ class ThreadResult(Generic[R]):
             raise TimeoutError
         return self._error
 
+    def discard_error(self) -> None:
+        """Drop the error once its reader is done with it. The call still counts as failed.
+
+        Its traceback refers to this object, and that cycle would keep the call's arguments.
+        """
+        if self._error is not None:
+            self._error = InvalidStateError("the call's error has been discarded")
+
     def result(self, timeout: float | None = None) -> R:
         """Wait as :meth:`exception` does, and return the value or raise the error."""
         error = self.exception(timeout)

@@ -102,10 +102,11 @@ class LoopResult(Generic[R]):
         self.wakeup.wake()
 
     async def wait_again(self) -> None:
-        """Wait for the outcome after ``wakeup`` was cancelled."""
+        """Wait for the outcome after ``wakeup`` was cancelled, and drop its error."""
         if not self._has_arrived:
             self.wakeup = Wakeup()
             await self.wakeup
+        self._error = None  # a cycle through the traceback would keep the payload alive
 
     def result(self) -> R:
         """Return the value, or raise the error."""

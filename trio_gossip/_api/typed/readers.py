@@ -86,7 +86,8 @@ class TypedReplies(Decoding[tuple[str, Value]]):
         try:
             return member, self._call._load_response(payload, self._on_unfit)
         except AnswerError as error:
-            self._invalid[member] = error
+            # A copy, because the tracebacks of the error and its context refer to this object.
+            self._invalid[member] = AnswerError(*error.args)
             return None
 
 

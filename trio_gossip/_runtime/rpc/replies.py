@@ -41,7 +41,8 @@ class Replies(BufferedIterator[tuple[str, bytes]]):
         try:
             answer = await ask(member, name, payload)
         except GossipError as error:
-            self.missing[member] = error
+            # The traceback refers to this object, and that cycle would keep the payload alive.
+            self.missing[member] = error.with_traceback(None)
         else:
             del self.missing[member]
             self._answers.append((member, answer))

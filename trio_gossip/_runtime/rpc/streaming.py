@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from trio_gossip._model.errors import ClusterStoppedError
+from trio_gossip._model.errors import ClusterStoppedError, GossipError
 from trio_gossip._runtime.rpc.context import INLET
 from trio_gossip._runtime.rpc.handler_context import current_call
 
@@ -101,6 +101,9 @@ async def receive_items(inlet: Inlet, ask: Callable[[], Awaitable[object]]) -> N
     try:
         await ask()
         inlet.end(None)
+    except GossipError as error:
+        # The traceback refers to the inlet. If the reader has just left, that cycle would stay.
+        inlet.end(error.with_traceback(None))
     except Exception as error:
         inlet.end(error)
     finally:

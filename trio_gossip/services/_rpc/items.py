@@ -228,6 +228,12 @@ class Inlet(_End):
         if self._reported:  # only a report widens it, so a short stream need not cross threads
             self.post(self.window.release)
 
+    def discard(self) -> None:
+        """Drop the unread bytes and the error. No ``take`` may overlap or follow this."""
+        self._parts.clear()
+        self._partial.clear()
+        self._error = None  # once raised, its traceback refers to this object
+
     def take(self) -> list[bytes] | None:
         """Return the next batch of items. After the last, return None or raise the error."""
         is_closed = self.is_closed  # first, or the last items could arrive unseen
