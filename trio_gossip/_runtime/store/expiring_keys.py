@@ -6,40 +6,73 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip._runtime.store.table import Table
+from trio_gossip.services._expiring.replica import EXPIRED_MAX
 from trio_gossip.services._expiring.rows import bound_of
 
 if TYPE_CHECKING:
     from trio_gossip._runtime.expiring.mesh import Mesh
     from trio_gossip._runtime.store.keeper import Keeper
-    from trio_gossip._runtime.store.table import Row
+    from trio_gossip._runtime.store.table import Backlog, Row
 
 EXPIRING: Final = "expiring"
+
+EARLY_DROPS_MAX: Final = 65_536
+"""Maximum number of expired records that a start drops to save memory while it loads the store.
+Further ones stay in memory until the member runs.
+"""
 
 
 def add_expiring_keys(mesh: Mesh, keeper: Keeper) -> None:
     """Keep a member's expiring maps in its store."""
     replica = mesh.replica
+    keys = _ExpiringKeys(mesh, keeper.backlog)
+    replica.kept = partial(keeper.backlog.put, EXPIRING)
+    replica.dropped = keys.remove
+    mesh.is_stored = lambda: keeper.trouble is None
+    mesh.save = keeper.save
+    keeper.add(Table(EXPIRING, max, keys.load, replica.dump))
 
-    def load(rows: list[Row], is_running: bool) -> None:
+
+class _ExpiringKeys:
+    """The link between a member's expiring maps and its store."""
+
+    def __init__(self, mesh: Mesh, backlog: Backlog) -> None:
+        self._mesh = mesh
+        self._backlog = backlog
+        self._early_drops_left = EARLY_DROPS_MAX
+        """How many more rows may be dropped to save memory. It is 0 once the member runs."""
+
+    def load(self, rows: list[Row], is_running: bool) -> None:
+        """Merge a page of the file into the maps."""
+        mesh = self._mesh
+        replica = mesh.replica
         now_ms = mesh.wall_ms()
+        if is_running:  # the mesh now drops rows, in steps that do not block the event loop
+            self._early_drops_left = 0
+
         # Rows whose time is over are loaded too, because dropping them removes them from the file.
         rejected = replica.merge_untrusted((row for _, row in rows), now_ms, is_saved=True)
-        # They must not keep other rows out, because the file offers each row only once. If
-        # all rows fit, the mesh drops those in its own steps.
+        # They must not keep other rows out, because the file offers each row only once.
         while rejected and replica.due_ms <= now_ms:
             replica.collect(now_ms)
             rejected = replica.merge_untrusted(rejected, now_ms, is_saved=True)
         replica.shortage.record(rejected)  # these stay in the file, for a start with higher limits
+
+        # Nor may they pile up, or a small container would kill every start. This comes second,
+        # because the loop above offers a rejected row again only while something is left to drop.
+        while replica.due_ms <= now_ms and self._early_drops_left >= EXPIRED_MAX:
+            replica.collect(now_ms)
+
         mesh.push()
         if is_running and replica.rows:
             mesh.loaded()
 
-    def remove(slot: str, row: bytes) -> None:
+    def remove(self, slot: str, row: bytes) -> None:
+        """Queue the removal of a dropped row from the file."""
+        if self._early_drops_left > 0:
+            self._early_drops_left -= 1
+            # Nothing is written until the whole file is read. Without room of their own, these
+            # removals could fill the backlog, which would then skip those that follow.
+            self._backlog.allow_extra_removal()
         # While the file cannot be written, removals pile up, so they must not hold their values.
-        keeper.backlog.remove(EXPIRING, slot, bound_of(row))
-
-    replica.kept = partial(keeper.backlog.put, EXPIRING)
-    replica.dropped = remove
-    mesh.is_stored = lambda: keeper.trouble is None
-    mesh.save = keeper.save
-    keeper.add(Table(EXPIRING, max, load, replica.dump))
+        self._backlog.remove(EXPIRING, slot, bound_of(row))

@@ -18,7 +18,8 @@ Change: TypeAlias = tuple[tuple[str, str], bytes]
 
 REMOVALS_MAX: Final = 65_536
 """Maximum number of removals that wait for a file that cannot be written. A further one is skipped,
-so its key stays in the file, and can come back at the next start.
+so its key stays in the file, and can come back at the next start. The expiring keys that a start
+drops while it loads the file get room in addition to this.
 """
 
 BATCH_BYTES_MAX: Final = 4 * 1024 * 1024
@@ -82,6 +83,8 @@ class Backlog:
         self._writes: dict[tuple[str, str], bytes] = {}
         self._removals: dict[tuple[str, str], bytes] = {}
         self._notes: dict[tuple[str, str], bytes] = {}
+        self._extra_removals = 0
+        """How many removals may wait in addition to ``REMOVALS_MAX``."""
         self.added = 0
         self.skipped = 0
 
@@ -104,12 +107,17 @@ class Backlog:
             self._writes[slot] = record
             self.added += 1
 
+    def allow_extra_removal(self) -> None:
+        """Raise the limit on waiting removals by one, for good. The caller bounds how often."""
+        with self._lock:
+            self._extra_removals += 1
+
     def remove(self, table: str, key: str, record: bytes) -> None:
         """Queue the removal of a key, unless the file has something that ``record`` lacks."""
         slot = table, key
         with self._lock:
             self._writes.pop(slot, None)
-            if slot in self._removals or len(self._removals) < REMOVALS_MAX:
+            if slot in self._removals or len(self._removals) < REMOVALS_MAX + self._extra_removals:
                 self._removals[slot] = record
                 self.added += 1
             else:
