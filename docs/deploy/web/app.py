@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager, suppress
 
 from fastapi import FastAPI, Response
 
-from trio_gossip import open_member
+from trio_gossip import ClusterStoppedError, open_member
 
 
 @asynccontextmanager
@@ -29,6 +29,10 @@ async def readyz() -> Response:
 
 @app.get("/livez")
 async def livez() -> Response:
+    try:
+        app.state.cluster.members()  # works whether or not the member is ready
+    except ClusterStoppedError:  # uvicorn keeps a worker whose member an error has stopped
+        return Response(status_code=503)
     return Response()
 
 
