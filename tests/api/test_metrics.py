@@ -114,6 +114,29 @@ async def test_topics_have_metrics_for_messages_gaps_and_the_log(gossip_network)
     assert subscriber["topic_log_bytes",] == 0
 
 
+async def test_topic_messages_count_in_each_subscription_until_read_or_closed(gossip_network):
+    async with gossip_network.clusters("a", "b") as (a, b):
+
+        def unread():
+            gauge = samples(generate_latest(registered(a)).decode())["topic_unread_bytes",]
+            assert gauge == a.statistics().topic_unread_bytes
+            return gauge
+
+        cost = 1000 + 128
+        assert unread() == 0
+        with a.subscribe("news") as messages:
+            with a.subscribe("news", limit=2 * cost):
+                for _ in range(3):
+                    b.publish("news", bytes(1000))
+                await gossip_network.run_for(2)
+                assert unread() == 5 * cost
+                assert b.statistics().topic_unread_bytes == 0
+            for left in (3, 2, 1):
+                assert unread() == left * cost
+                await anext(messages)
+            assert unread() == 0
+
+
 @pytest.mark.long
 async def test_a_failed_member_stays_in_the_metrics_after_it_is_reaped(gossip_network):
     async with gossip_network.clusters("a", 'b"1"', "c") as (a, _, _):

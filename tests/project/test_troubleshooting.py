@@ -12,6 +12,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from tests.control_groups import MIB, Machine
 from tests.project.files import ROOT
 from tests.runtime.finding.site import HOSTS, WRONG_KEY, open_site
 from trio_gossip import Config, GossipError, JoinError, Keyring, open_cluster, open_member
@@ -285,11 +286,21 @@ async def a_name_may_be_stale(network):
         await network.run_for(1)
 
 
+async def a_container_fills(folder):
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        machine = Machine(folder, monkeypatch)
+        machine.set_group(used=90, limit=100)
+        async with machine.open_cluster() as cluster:
+            for key in "abc":
+                cluster.expiring("carts", ttl=60).set(key, bytes(MIB))
+            await trio.sleep(3)
+
+
 def without_numbers(text):
     return re.sub(r"\d+", "0", text)
 
 
-def test_the_page_quotes_real_log_lines(caplog):
+def test_the_page_quotes_real_log_lines(caplog, tmp_path):
     scenes = jobs_go_wrong, members_go_away, the_last_member_stops, hosts_stay_apart
     scenes += expiring_keys_are_at_risk, peers_cannot_keep_expiring_keys
     scenes += a_peer_accepts_no_connection, a_peer_drops_large_values
@@ -302,6 +313,7 @@ def test_the_page_quotes_real_log_lines(caplog):
         (network := AsyncioNetwork()).run(scene, network)
     trio.run(a_member_on_loopback_has_a_remote_seed, clock=MockClock(autojump_threshold=0))
     trio.run(a_member_crashes_while_it_is_cancelled, clock=MockClock(autojump_threshold=0))
+    trio.run(a_container_fills, tmp_path, clock=MockClock(autojump_threshold=0))
     trio.run(joins_fail)
     logged = tuple(map(without_numbers, caplog.messages))
     missing = [q for q in QUOTED if not any(e.startswith(without_numbers(q)) for e in logged)]
