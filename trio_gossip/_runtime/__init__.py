@@ -16,5 +16,5 @@ module imports OpenTelemetry. ``observer.py`` has the hooks of the test kit.
 
 Wake-ups are most of what an idle member costs. A check that is due every second, and rarely finds
 anything, belongs in ``GilWatch.poll`` of ``_process/gil.py``. That runs it in the watch's thread,
-and leaves trio asleep.
+and leaves trio asleep. A timer that sends to all peers starts at a point from ``phases.py``.
 """

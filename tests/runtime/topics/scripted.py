@@ -146,7 +146,7 @@ class ScriptedHost:
         self.transport = self
         self.stopped = False
         self.config = SimpleNamespace(
-            name="me", stream_timeout=STREAM_TIMEOUT, floor_stalled=60.0, drain_timeout=60.0
+            name="me", seed=0, stream_timeout=STREAM_TIMEOUT, floor_stalled=60.0, drain_timeout=60.0
         )
         self.wildcards = SimpleNamespace(check=lambda kind, name: None)
         self.hints = SimpleNamespace(round_seconds=0.0, senders={})

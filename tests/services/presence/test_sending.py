@@ -10,6 +10,7 @@ from tests.services.hosts import Hosts
 from tests.services.presence.peers import VERSIONS
 from trio_gossip._model.members import VERSIONS_DEFAULT
 from trio_gossip.codec._services import FEATURES_SHIFT, HINTS_CAPABILITY
+from trio_gossip.engine._service import MOMENT
 from trio_gossip.services._hints.service import RENEW_SECONDS
 from trio_gossip.services._hints.wire import OFFER, WANT
 from trio_gossip.services._presence import roommates
@@ -38,8 +39,9 @@ class Sender(Hosts):
         watched: The rooms that the application follows.
     """
 
-    def __init__(self, round_seconds=0.0):
+    def __init__(self, round_seconds=0.0, refresh_phase=0.0):
         super().__init__()
+        self.now = 0.0  # the start of a period of refreshes
         self.hinted = []
         self.watched = set()
         self.hints = SimpleNamespace(
@@ -47,7 +49,7 @@ class Sender(Hosts):
             senders={},
             send=lambda kind, roles: self.hinted.append(roles),
         )
-        self.service = Presence(lambda room: None, self.hints, self.watched)
+        self.service = Presence(lambda room: None, self.hints, self.watched, refresh_phase)
         self.attach("me", self.service)
         self.services["b"] = None
         self.host = self.hosts["me"]
@@ -205,6 +207,20 @@ def test_a_refresh_is_sent_and_its_acknowledgement_ends_the_retries():
     (refresh,) = sender.wait(REFRESH_SECONDS)
     sender.acknowledge(refresh)
     assert sender.wait(1) == []
+
+
+@pytest.mark.parametrize("phase", [0.1, 0.5, 0.999])
+@pytest.mark.parametrize("early", [0.0, MOMENT / 2])
+def test_refreshes_come_once_in_each_period_at_the_members_own_point(phase, early):
+    sender = Sender(refresh_phase=phase)
+    sender.enter()
+    sender.settle()
+    for period in range(3):
+        due_at = (period + phase) * REFRESH_SECONDS
+        assert sender.wait(due_at - SOON - sender.now) == []
+        sender.now = due_at - early
+        sender.service.handle_timeout()
+        sender.settle()
 
 
 def test_the_retry_of_a_large_update_whose_stream_failed_is_a_datagram():
