@@ -1,6 +1,5 @@
 """Replacements for some uses of Redis, on asyncio. The page "Coming from Redis" explains them."""
 
-import asyncio
 import hashlib
 import hmac
 import logging
@@ -131,8 +130,7 @@ def serve_rate_limit(cluster, requests, seconds):
 
 
 async def is_allowed(cluster, client):
-    async with asyncio.timeout(1):
-        return await cluster.ask_owner_json(client, "rate-limit", client)
+    return await cluster.ask_owner_json(client, "rate-limit", client, timeout=1)
 
 
 def hash_key(text):
@@ -179,8 +177,9 @@ def serve_thumbnails(cluster, make_thumbnail):
 
 
 async def get_thumbnail(cluster, image):
-    async with asyncio.timeout(60):
-        return await cluster.ask_any("role=worker", "thumbnail", image, wait=True, again=True)
+    return await cluster.ask_any(
+        "role=worker", "thumbnail", image, wait=True, again=True, timeout=60
+    )
 
 
 def serve_rooms(cluster):
@@ -195,8 +194,7 @@ def serve_rooms(cluster):
 
 
 async def make_move(cluster, room, move):
-    async with asyncio.timeout(5):
-        return await cluster.ask_owner_json(room, "move", {"room": room, "move": move})
+    return await cluster.ask_owner_json(room, "move", {"room": room, "move": move}, timeout=5)
 
 
 def new_session_id(cluster):
