@@ -132,7 +132,8 @@ def _describe(use: MemoryUse, held: _Held) -> str:
     kinds = (
         (held.expiring, "expiring keys (expiring_bytes_max)"),
         (held.state, "state (state_bytes_max)"),
-        (held.unread, "unread topic messages (the limit of subscribe)"),
+        # Subscriptions to one topic share each payload, so this figure can be too high.
+        (held.unread, "unread topic messages (counted for each subscription; see its limit)"),
         (held.topic_log, "recently published messages"),
     )
     sizes = ", ".join(f"{size / _MIB:.1f} MiB of {kind}" for size, kind in kinds if size)

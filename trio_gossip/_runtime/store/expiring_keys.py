@@ -60,6 +60,7 @@ class _ExpiringKeys:
 
         # Nor may they pile up, or a small container would kill every start. This comes second,
         # because the loop above offers a rejected row again only while something is left to drop.
+        # One call drops up to EXPIRED_MAX rows, and each of their removals needs room.
         while replica.due_ms <= now_ms and self._early_drops_left >= EXPIRED_MAX:
             replica.collect(now_ms)
 

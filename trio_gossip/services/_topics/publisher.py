@@ -343,7 +343,7 @@ class Publisher:
 
     @property
     def tick_seconds(self) -> float:
-        """Return the time until the next call of :meth:`tick`."""
+        """Return the longest time that may pass between two calls of :meth:`tick`."""
         return min(max(MARK_SECONDS, len(self.readers) / MARK_RATE), MARK_SECONDS_MAX)
 
     def request_confirmation(self) -> None:
