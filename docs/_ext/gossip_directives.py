@@ -1,66 +1,28 @@
-"""Sphinx roles and directives that fill the manual with values from the code.
+"""Sphinx directives that fill the reference with values from the code, and checks of the pages.
 
-* ``:bound:`trio_gossip.module.CONSTANT``` and ``:bound:`Config.field``` render a name and its
-  current value. With a leading ``~``, they render only the value. The build fails if the name does
-  not exist.
-* ``:counter:`name``` renders a counter's name. The build fails if there is no such counter.
 * ``.. limits-table:: trio_gossip.engine Config.members_max`` lists the limits of modules, or single
   limits, with their docstrings. It omits a module's caches and its internal timers.
 * ``.. counters-table:: state`` lists one section of ``counters.toml``.
-* ``.. precedence-table::``, ``.. suspicion-table::``, ``.. graded-table::``, ``.. scale-table::``,
-  ``.. preset-table::``, ``.. checker-table::`` and ``.. step-table::``
-  are computed by the code that they describe.
 """
 
 from __future__ import annotations
 
 from abc import abstractmethod
-from inspect import getdoc
 from pkgutil import resolve_name
 from typing import Any
 
-import attrs
-from bounds import bound, counted, documented, is_counter, limits, listed, meanings, spell
+from bounds import bound, counted, documented, limits, listed, meanings
 from defaults import show_values
 from docutils import nodes
 from docutils.statemachine import StringList
-from precedence import table
 from signatures import async_prefix, describe_options
-from sources import find_missing_phrases, find_stale_keys, link_downloads
+from sources import find_missing_phrases, find_stale_keys
 from sphinx.addnodes import desc_annotation, desc_signature, pending_xref
 from sphinx.application import Sphinx
 from sphinx.environment import BuildEnvironment
 from sphinx.ext.napoleon import GoogleDocstring
 from sphinx.util import logging
-from sphinx.util.docutils import SphinxDirective, SphinxRole
-from timing import graded_rows, scale_rows, suspicion_rows
-
-from trio_gossip import Config
-from trio_gossip.testing.checkers.catalogue import ALL
-from trio_gossip.testing.scenarios.kinds import KINDS
-
-
-class Bound(SphinxRole):
-    """Role for the current value of a constant or setting."""
-
-    def run(self) -> tuple[list[nodes.Node], list[nodes.system_message]]:
-        try:
-            name, value = bound(self.text.removeprefix("~"))
-        except LookupError as error:
-            return [], [self.inliner.reporter.error(str(error), line=self.lineno)]
-        if self.text.startswith("~"):
-            return [nodes.Text(value.removesuffix(".0"))], []
-        return [nodes.literal(name, name), nodes.Text(f" = {value}")], []
-
-
-class Counter(SphinxRole):
-    """Role for the name of a counter."""
-
-    def run(self) -> tuple[list[nodes.Node], list[nodes.system_message]]:
-        if not is_counter(self.text):
-            message = f"there is no counter {self.text}"
-            return [], [self.inliner.reporter.error(message, line=self.lineno)]
-        return [nodes.literal(self.text, self.text)], []
+from sphinx.util.docutils import SphinxDirective
 
 
 class _Table(SphinxDirective):
@@ -110,74 +72,6 @@ class CountersTable(_Table):
         return [["Counter", "Meaning"], *([f"``{name}``", meaning] for name, meaning in counters)]
 
 
-class PrecedenceTable(_Table):
-    """Table of the effect of each kind of claim on each member state."""
-
-    def rows(self) -> list[list[str]]:
-        """Return the rows, starting with the header."""
-        return list(table())
-
-
-class SuspicionTable(_Table):
-    """Table of Lifeguard's suspicion timeouts by cluster size."""
-
-    def rows(self) -> list[list[str]]:
-        """Return the rows, starting with the header."""
-        return [["N", "no confirmation", "one", "two"], *suspicion_rows()]
-
-
-class GradedTable(_Table):
-    """Table of suspicion timeouts by kind of evidence."""
-
-    def rows(self) -> list[list[str]]:
-        """Return the rows, starting with the header."""
-        return [["class", "no confirmation", "one", "two", "N = 2"], *graded_rows()]
-
-
-class ScaleTable(_Table):
-    """Table of the values that grow with the cluster size."""
-
-    def rows(self) -> list[list[str]]:
-        """Return the rows, starting with the header."""
-        return [["N", "transmissions of each update", "seconds between push/pulls"], *scale_rows()]
-
-
-class PresetTable(_Table):
-    """Table of the settings in which the profiles differ."""
-
-    def rows(self) -> list[list[str]]:
-        """Return the rows, starting with the header."""
-        made = (Config.lan, Config.fast, Config.safe, Config.wan, Config.local)
-        presets = [preset(name="x") for preset in made]
-        rows = [["Setting", "lan", "fast", "safe", "wan", "local"]]
-        for field in attrs.fields(Config):
-            values = [spell(getattr(preset, field.name)) for preset in presets]
-            if len(set(values)) > 1:
-                rows.append([f"``{field.name}``", *values])
-        return rows
-
-
-class CheckerTable(_Table):
-    """Table of the simulator's checkers, with the summaries from their docstrings."""
-
-    def rows(self) -> list[list[str]]:
-        """Return the rows, starting with the header."""
-        rules = [
-            (each.name, " ".join((getdoc(each) or "").split("\n\n")[0].split())) for each in ALL
-        ]
-        return [["Checker", "Invariant"], *([f"``{name}``", rule] for name, rule in rules)]
-
-
-class StepTable(_Table):
-    """Table of the kinds of step that a scenario can contain."""
-
-    def rows(self) -> list[list[str]]:
-        """Return the rows, starting with the header."""
-        kinds = KINDS.values()
-        rows = [[f"``{kind.name}``", kind.about, kind.excused.value] for kind in kinds]
-        return [["kind", "what happens", "excused"], *rows]
-
-
 def _find_public(
     app: Sphinx, env: BuildEnvironment, node: pending_xref, contnode: nodes.Element
 ) -> nodes.Element | None:
@@ -221,11 +115,10 @@ def _mark_async(_app: Sphinx, domain: str, objtype: str, content: nodes.Element)
             signature.insert(0, desc_annotation(prefix, prefix))
 
 
-def _read_page(_app: Sphinx, page: str, source: list[str]) -> None:
-    """Check the numbers of a page, and turn its links to files into downloads."""
+def _check_numbers(_app: Sphinx, page: str, source: list[str]) -> None:
+    """Check the numbers of a page."""
     for phrase in find_missing_phrases(page, source[0]):
         logging.getLogger(__name__).warning("numbers.toml expects %r", phrase, location=page)
-    source[0] = link_downloads(source[0])
 
 
 def _check_keys(_app: Sphinx, env: BuildEnvironment) -> None:
@@ -237,26 +130,17 @@ def _check_keys(_app: Sphinx, env: BuildEnvironment) -> None:
 
 
 def setup(app: Sphinx) -> dict[str, Any]:
-    """Register the roles, directives and event handlers."""
+    """Register the directives and event handlers."""
     # Napoleon reads the text before the first colon of an attribute's docstring as a type. Our
     # docstrings use colons in ordinary sentences, so turn that off.
     GoogleDocstring._consume_inline_attribute = lambda self: ("", self._consume_to_end())
-    app.add_role("bound", Bound())
-    app.add_role("counter", Counter())
-    app.add_directive("checker-table", CheckerTable)
     app.add_directive("counters-table", CountersTable)
     app.add_directive("limits-table", LimitsTable)
-    app.add_directive("precedence-table", PrecedenceTable)
-    app.add_directive("graded-table", GradedTable)
-    app.add_directive("preset-table", PresetTable)
-    app.add_directive("scale-table", ScaleTable)
-    app.add_directive("step-table", StepTable)
-    app.add_directive("suspicion-table", SuspicionTable)
     app.connect(
         "autodoc-process-docstring",
         lambda _app, _what, _name, obj, _options, lines: lines.extend(describe_options(obj)),
     )
-    app.connect("source-read", _read_page)
+    app.connect("source-read", _check_numbers)
     app.connect("env-updated", _check_keys)  # runs even if no page has changed
     app.connect("missing-reference", _find_public)
     app.connect("object-description-transform", _mark_async)

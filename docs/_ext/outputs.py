@@ -1,7 +1,8 @@
 """Generator of the program output that the manual shows. Run ``python docs/_ext/outputs.py``.
 
 It writes ``docs/reference/api/index.rst`` and the files in ``docs/testing/output``, which the pages
-include. A test runs everything again and compares the results.
+copy: run ``python -m tests.project.copies`` afterwards. A test runs everything again and compares
+the results.
 """
 
 from __future__ import annotations

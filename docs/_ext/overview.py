@@ -84,7 +84,11 @@ The page of each topic has the details, and the types of results and events. Imp
    keys
    diagnostics
    errors
+   config
+   threads
    transports
+   transport_classes
+   engine
 
 :doc:`/reference/settings` describes :class:`Config`, :doc:`/guides/asyncio_and_threads` the member
 for threads, :doc:`/testing/reference` the test kit, and :doc:`transports` the transports.

@@ -1,4 +1,4 @@
-"""The engine's precedence rules for claims, formatted as a table for ``internals/gossip.rst``."""
+"""The engine's precedence rules for claims, formatted as a table for ``internals/gossip.md``."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
-"""Keeping the pages readable as files in the repository. Does not import Sphinx.
+"""The check of the numbers on the pages. Does not import Sphinx.
 
-A guide writes its numbers out, and ``numbers.toml`` ties each to the code. A page links to a file
-with a plain relative link, which becomes a download in the HTML manual.
+A page writes its numbers out, and ``numbers.toml`` ties each to the code.
 """
 
 from __future__ import annotations
@@ -13,12 +12,17 @@ from collections.abc import Container
 from bounds import ROOT, bound
 
 NUMBERS = tomllib.loads((ROOT / "docs" / "numbers.toml").read_text(encoding="utf-8"))
-FILE_LINK = re.compile(r"(`[^`<]+<([\w./-]+)>`)__")
+
+
+def plain_words(text: str) -> str:
+    """Return Markdown as one line, without the targets of links and the borders of tables."""
+    text = re.sub(r"\[([^\[\]]+)\]\([^)]+\)", r"\1", text)
+    return " ".join(word for word in text.split() if word != "|")
 
 
 def find_missing_phrases(page: str, text: str) -> list[str]:
     """Return the phrases of ``numbers.toml`` that a page lacks, with the values of the code."""
-    words = " ".join(text.split())
+    words = plain_words(text)
     phrases = [re.sub(r"\{([\w.]+)\}(B?)", _fill, each) for each in NUMBERS.get(page, ())]
     return [phrase for phrase in phrases if phrase not in words]
 
@@ -32,8 +36,3 @@ def _fill(field: re.Match[str]) -> str:
     """Return a field's value. Only bytes are abbreviated, as in ``64 KiB``."""
     value = bound(field[1])[1].removesuffix(".0") + field[2]
     return re.sub(r"(\d+) Ki$", lambda count: f"{int(count[1]) * 1024:,}", value)
-
-
-def link_downloads(text: str) -> str:
-    """Turn the links to files into downloads, so that Sphinx copies and checks the files."""
-    return FILE_LINK.sub(r":download:\1", text)

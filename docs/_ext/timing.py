@@ -47,7 +47,7 @@ def graded_rows() -> Iterator[list[str]]:
     """
     config = Config.lan(name="x")
     for evidence in Evidence:
-        row = [f"``{evidence.name}``"]
+        row = [f"`{evidence.name}`"]
         for wanted, confirmations in ((2, 0), (2, 1), (2, 2), (0, 0)):
             found = {str(number): evidence for number in range(confirmations + 1)}
             suspicion = GradedSuspicion(1, 0.0, 0.0, wanted, found)

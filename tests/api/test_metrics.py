@@ -38,8 +38,8 @@ async def test_each_kind_of_trouble_has_a_gauge_an_alert_and_an_entry(gossip_net
         for rule in group["rules"]
         if (found := re.match(condition, rule["expr"]))
     ]
-    page = (ROOT / "docs" / "operate/troubleshooting.rst").read_text()
-    entries = re.findall(r"(?m)^``(Gossip\w+)`` +``([a-z ]+)``  +\w", page)
+    page = (ROOT / "docs" / "operate/troubleshooting.md").read_text()
+    entries = re.findall(r"(?m)^\| `(Gossip\w+)` \| `([a-z ]+)` \| \w", page)
     assert [kind for _, kind in entries] == kinds
     assert sorted(alerts) == sorted(entries)
 

@@ -32,7 +32,7 @@ from trio_gossip.codec.messages import (
     Unknown,
 )
 
-WIRE = Path(__file__).parents[2] / "docs" / "internals/wire.rst"
+WIRE = Path(__file__).parents[2] / "docs" / "internals/wire.md"
 
 codec = NativeCodec()
 

@@ -107,7 +107,7 @@ def test_the_longest_alive_message_of_a_member_with_an_ip_address_fits_the_small
 
 
 def test_vouchers_and_host_names_of_full_length_need_more_than_the_smallest_limit():
-    # As docs/internals/wire.rst states, these two messages are the ones omitted below 1,400 bytes.
+    # As docs/internals/wire.md states, these two messages are the ones omitted below 1,400 bytes.
     vouched = Alive(INCARNATION_MAX, NAME, IPV6, b"m" * META_BYTES_MAX, VERSIONS, NAME)
     hosted = Alive(INCARNATION_MAX, NAME, HOST, b"m" * META_BYTES_MAX, VERSIONS)
     sizes = [len(codec.pack([codec.encode(each)])) for each in (vouched, hosted)]

@@ -1,80 +1,100 @@
 """The text that pages copy from the source: ``python -m tests.project.copies`` writes it again.
 
-No built manual is hosted, so the first pages must show their code when they are read as files.
-A comment names the source of the block that follows it::
+No built manual is hosted, so the pages must show their examples and tables when they are read as
+files. A comment names the source of the code block or table that starts on the next line::
 
-    .. copy of ../examples/recipes.py, from "CODE_SECONDS =" until "def serve_thumbnails"
+    <!-- copy of ../examples/recipes.py -->
+    <!-- copy of ../examples/work_distributor.py, definition of CarefulDistributor.owned -->
+    <!-- copy of ../examples/recipes.py, from "CODE_SECONDS =" until "def serve_thumbnails" -->
+    <!-- table of profiles -->
 
-The part may also be ``, function NAME``. Without a part, the block has the whole file.
+A quoted text stands for the first line that contains it. ``until`` leaves that line out, and
+``through`` includes it. Either end may be omitted. ``docs/_ext/short_tables.py`` has the tables.
+For a new copy, write only the comment, and run this module.
 """
 
 import ast
 import re
-import textwrap
+from textwrap import dedent, indent
 
-from tests.project.files import ROOT
-from trio_gossip._bootstrap.options.table import OPTIONS
+from tests.project.files import project_files
+from tests.project.pages import DOCS, load
 
-START_PAGES = sorted((ROOT / "docs/start").glob("*.rst"))
-ENVIRONMENT_PAGE = ROOT / "docs/reference/environment.rst"
-PAGES = [*START_PAGES, ENVIRONMENT_PAGE]
+PAGES = project_files(DOCS, ".md")
+TABLES = load("_ext", "short_tables").TABLES
 
-_COPY = re.compile(r"^\.\. copy of (.+)\n\n\.\. .+\n(?:\n*   .+\n)*", re.MULTILINE)
-_SOURCE = re.compile(r'([^,]+)(?:, function (\w+)|, from "(.+?)"(?: until "(.+?)")?)?')
-_FIRST_OPTIONS = ("join", "key", "keyring", "cluster", "store", "bind", "advertise", "name", "tag")
+COPY = re.compile(
+    r"^(?P<margin> *)(?P<comment><!-- copy of (?P<file>[^,\s]+)(?:, (?P<part>.+))? -->\n)"
+    r"(?: *```.*\n(?:.*\n)*? *```\n)?",
+    re.MULTILINE,
+)
+TABLE = re.compile(r"^(?P<comment><!-- table of (?P<name>.+) -->\n)(?:\|.*\n)*", re.MULTILINE)
+_RANGE = re.compile(r'(?:from "(.+?)" ?)?(?:until "(.+)"|through "(.+)")?')
+_LANGUAGES = {".py": "python", ".service": "ini", ".toml": "toml", ".yaml": "yaml"}
 
 
-def _code_block(page, source):
-    name, function, start, end = _SOURCE.fullmatch(source).groups()
-    text = (page.parent / name).read_text()
-    if function:
-        (node,) = (node for node in ast.parse(text).body if getattr(node, "name", "") == function)
-        text = ast.get_source_segment(text, node)
+def _lines_of_definition(text, dotted_name):
+    """Return the lines of a class, function or method, with its decorators."""
+    node = ast.parse(text)
+    for name in dotted_name.split("."):
+        children = {child.name: child for child in node.body if hasattr(child, "name")}
+        node = children[name]
+    first = min(part.lineno for part in (node, *node.decorator_list))
+    return text.splitlines()[first - 1 : node.end_lineno]
+
+
+def _find_line(lines, wanted):
+    for index, line in enumerate(lines):
+        if wanted in line:
+            return index
+    raise LookupError(f"no line of the source contains {wanted!r}")
+
+
+def _lines_of_part(text, part):
+    if part.startswith("definition of "):
+        return _lines_of_definition(text, part.removeprefix("definition of "))
+    found = _RANGE.fullmatch(part)
+    if not found:
+        raise LookupError(f"{part!r} names no definition and no range of lines")
+    start, until, through = found.groups()
+    lines = text.splitlines()
     if start:
-        text = text[text.index(f"\n{start}") :]
-    if end:
-        text = text[: text.index(f"\n{end}")]
-    language = "python" if name.endswith(".py") else "text"
-    return f".. code-block:: {language}\n\n{textwrap.indent(text.strip(), '   ')}\n"
+        lines = lines[_find_line(lines, start) :]
+    if until:
+        lines = lines[: _find_line(lines, until)]
+    if through:
+        lines = lines[: _find_line(lines, through) + 1]
+    return lines
 
 
-def _meaning_of(option):
-    """Return an option's help, with variables in place of flags."""
-    variables = {f"--{other.name}": other.variable for other in OPTIONS}
-    meaning = option.help.replace("Repeatable", "A list")
-    meaning = re.sub(r"--[a-z-]+", lambda flag: variables.get(flag[0], flag[0]), meaning)
-    meaning = re.sub(r"--[a-z-]+|TRIO_\w+|\{\w+\}", r"``\g<0>``", meaning)
-    return meaning if option.is_for_programs else f"{meaning} For agents only."
+def _code_block(page, copy):
+    source = page.parent / copy["file"]
+    lines = _lines_of_part(source.read_text("utf-8"), copy["part"] or "")
+    code = dedent("\n".join(lines)).strip("\n")
+    language = _LANGUAGES.get(source.suffix, "text")
+    return indent(f"{copy['comment']}```{language}\n{code}\n```\n", copy["margin"])
 
 
-def _table_of_variables():
-    """Return the table, with the common variables first, and those for agents last."""
-    by_name = {option.name: option for option in OPTIONS}
-    first = [by_name.pop(name) for name in _FIRST_OPTIONS]
-    others = sorted(by_name.values(), key=lambda option: not option.is_for_programs)
-    rows = [("Variable", "Value", "Meaning")]
-    for option in first + others:
-        value = f"``{option.metavar.replace('|', ' | ')}``" if option.metavar else "boolean"
-        rows.append((f"``{option.variable}``", value, _meaning_of(option)))
+def _row(cells):
+    escaped = [cell.replace("|", r"\|") for cell in cells]
+    return f"| {' | '.join(escaped)} |\n"
 
-    table = ".. list-table::\n   :header-rows: 1\n\n"
-    for variable, value, meaning in rows:
-        wrapped = "\n       ".join(textwrap.wrap(meaning, 120, break_on_hyphens=False))
-        table += f"   * - {variable}\n     - {value}\n     - {wrapped}\n"
-    return table
+
+def _table(copy):
+    header, *rows = TABLES[copy["name"]]()
+    rule = "|---" * len(header) + "|\n"
+    return "".join([copy["comment"], _row(header), rule, *map(_row, rows)])
 
 
 def with_current_copies(page, text):
     """Return a page's text with each copy made afresh."""
-
-    def copy(match):
-        source = match[1]
-        block = _table_of_variables() if source == "the options" else _code_block(page, source)
-        return f".. copy of {source}\n\n{block}"
-
-    return _COPY.sub(copy, text)
+    text = COPY.sub(lambda copy: _code_block(page, copy), text)
+    return TABLE.sub(_table, text)
 
 
 if __name__ == "__main__":
     for path in PAGES:
-        path.write_text(with_current_copies(path, path.read_text()))
+        old = path.read_text("utf-8")
+        new = with_current_copies(path, old)
+        if new != old:
+            path.write_text(new, "utf-8")

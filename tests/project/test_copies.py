@@ -1,10 +1,14 @@
-"""The first pages can be read as files, and what they copy equals its source."""
+"""What the pages copy equals its source."""
+
+import re
 
 import pytest
 
-from tests.project.copies import ENVIRONMENT_PAGE, PAGES, START_PAGES, with_current_copies
-from tests.project.files import ROOT
+from tests.project.copies import COPY, PAGES, TABLE, TABLES, with_current_copies
+from tests.project.pages import DOCS, code_blocks
 from trio_gossip._bootstrap.options.table import OPTIONS
+
+SOURCE = "A = 1\nB = 2\nclass C:\n    @property\n    def d(self): ...\n"
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
@@ -13,16 +17,61 @@ def test_each_copy_equals_its_source(page):
     assert text == with_current_copies(page, text), "run python -m tests.project.copies"
 
 
-def test_an_outdated_copy_is_noticed():
-    page = ROOT / "docs/start/from_redis.rst"
-    outdated = page.read_text().replace("def hash_key(", "def hash_it(")
+@pytest.mark.parametrize(
+    ("name", "copied"),
+    [("start/from_redis.md", "def hash_key("), ("reference/settings.md", "| `floor_silent` |")],
+)
+def test_an_outdated_copy_is_noticed(name, copied):
+    page = DOCS / name
+    outdated = page.read_text().replace(copied, copied.upper())
     assert outdated != with_current_copies(page, outdated) == page.read_text()
 
 
-def test_no_first_page_leaves_its_code_to_the_build():
-    assert not [page.name for page in START_PAGES if "literalinclude" in page.read_text()]
+def test_no_copy_escapes_the_check_by_a_misspelled_comment():
+    for page in PAGES:
+        rest = TABLE.sub("", COPY.sub("", page.read_text()))
+        assert not re.findall(r"<!--(?! sidebar).*", rest), page
+
+
+def copy_part(folder, part):
+    (folder / "source.py").write_text(SOURCE)
+    text = with_current_copies(folder / "page.md", f"<!-- copy of source.py{part} -->\n")
+    (code,) = code_blocks(text, "python")
+    return code
+
+
+@pytest.mark.parametrize(
+    ("part", "code"),
+    [
+        ("", SOURCE),
+        (", definition of C.d", "@property\ndef d(self): ...\n"),
+        (', from "B =" until "class"', "B = 2\n"),
+        (', through "B ="', "A = 1\nB = 2\n"),
+    ],
+)
+def test_a_comment_selects_a_part_of_its_source(tmp_path, part, code):
+    assert copy_part(tmp_path, part) == code
+
+
+@pytest.mark.parametrize("part", [", definition of C.gone", ', until "gone"', ", lines 1 to 2"])
+def test_a_part_that_cannot_be_found_is_an_error(tmp_path, part):
+    with pytest.raises(LookupError):
+        copy_part(tmp_path, part)
+
+
+def test_each_copied_example_has_a_link_to_its_file():
+    for page in PAGES:
+        text = page.read_text()
+        for copy in COPY.finditer(text):
+            is_output = copy["file"].endswith((".out", ".txt"))
+            assert is_output or f"]({copy['file']})" in text, page
+
+
+def test_each_short_table_is_on_a_page():
+    shown = {table["name"] for page in PAGES for table in TABLE.finditer(page.read_text())}
+    assert shown == set(TABLES)
 
 
 def test_each_variable_has_a_row():
-    text = ENVIRONMENT_PAGE.read_text()
-    assert not [option.name for option in OPTIONS if f"* - ``{option.variable}``" not in text]
+    text = (DOCS / "reference/environment.md").read_text()
+    assert not [option.name for option in OPTIONS if f"\n| `{option.variable}` |" not in text]

@@ -30,6 +30,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tests.cli.certificate_files import write_member
 from tests.cli.processes import ANY_PORT, PATIENCE, agent, environment, run, run_to_end
+from tests.project.copies import COPY
 from tests.project.files import ROOT, project_files
 from trio_gossip import Config, open_cluster, open_member
 from trio_gossip.cli.agent.agent import PRINTING_SECONDS
@@ -160,13 +161,16 @@ def documented_commands() -> list[str]:
     """Return the arguments of each trio-gossip command in the pages and in the files."""
     found = []
     for path in (
-        DOCS / "operate/deploy.rst",
-        DOCS / "operate/deploy_agents.rst",
+        DOCS / "operate/deploy.md",
+        DOCS / "operate/deploy_agents.md",
         *project_files(FILES),
     ):
-        lines = path.read_text().replace("\\\n", " ").splitlines()
-        shown = [line for line in lines if re.match(r" +[$#] ", line)]
-        quoted = re.findall(r"``trio-gossip ([^`]+)``", "\n".join(lines))
+        own_text = COPY.sub("", path.read_text())
+        lines = own_text.replace("\\\n", " ").splitlines()
+        # In the other files, only a comment starts with "#" in the first column.
+        prompt = r" *[$#] " if path.suffix == ".md" else r" +[$#] "
+        shown = [line for line in lines if re.match(prompt, line)]
+        quoted = re.findall(r"`trio-gossip ([^`]+)`", "\n".join(lines))
         found += quoted + [
             line.partition("trio-gossip ")[2]
             for line in shown
@@ -226,11 +230,11 @@ def test_ports_are_consistent_across_deployment_files():
         ("compose.yaml", "stop_grace_period: "),
         ("kubernetes.yaml", "terminationGracePeriodSeconds: "),
         ("trio-gossip.service", "TimeoutStopSec="),
-        ("../operate/shutdown.rst", "--graceful-timeout "),
+        ("../operate/shutdown.md", "--graceful-timeout "),
     ],
 )
 def test_grace_periods_cover_the_drain_and_leave_timeouts(name, setting, profile):
-    config, guide = profile(name="a"), text("../operate/shutdown.rst")
+    config, guide = profile(name="a"), text("../operate/shutdown.md")
     (seconds,) = re.findall(rf"{setting}(\d+)", text(name))
     (requests,) = re.findall(r"--timeout-graceful-shutdown (\d+)", guide)
     clean_up = max(3 * PRINTING_SECONDS, int(requests))  # for an agent and for uvicorn
@@ -471,7 +475,7 @@ def test_the_tls_example_prints_the_documented_output(tmp_path):
     certificates(tmp_path, "a.example", "b.example")
     example = DOCS / "examples" / "encryption_tls.py"
     printed = tool(sys.executable, example, cwd=tmp_path, timeout=PATIENCE)
-    assert f"$ python {example.name}\n   {printed}" in (DOCS / "operate/encryption.rst").read_text()
+    assert f"$ python {example.name}\n{printed}" in (DOCS / "operate/encryption.md").read_text()
 
 
 # -- a user's own program ------------------------------------------------------------------------

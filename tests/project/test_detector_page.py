@@ -1,4 +1,4 @@
-"""The detection times in docs/guides/failure_detection.rst match seeded runs of the simulator."""
+"""The detection times in docs/guides/failure_detection.md match seeded runs of the simulator."""
 
 from __future__ import annotations
 
@@ -14,27 +14,28 @@ from trio_gossip.testing import Simulation
 
 pytestmark = pytest.mark.long
 
-PAGE = (ROOT / "docs" / "guides/failure_detection.rst").read_text()
+PAGE = (ROOT / "docs" / "guides/failure_detection.md").read_text()
 PROFILES = ("lan", "fast", "safe", "wan", "local")
 SEEDS = range(3)
 
 
 def figures(pattern: str) -> list[float]:
     """Return the numbers at each ``#`` of a pattern that matches the page exactly once."""
-    regex = pattern.replace(" ", r"\s+").replace("#", r"(\d+(?:\.\d+)?)")
+    # A space also matches the border between two cells of a table.
+    regex = pattern.replace(" ", r"[\s|]+").replace("#", r"(\d+(?:\.\d+)?)")
     (match,) = re.finditer(regex, PAGE)
     return [float(each) for each in match.groups()]
 
 
 # The page is parsed on import, so that the quick tests also report a figure that was reworded.
-TOLERANCES = {profile: figures(f"``{profile}`` # s # s # to # s") for profile in PROFILES}
-TWO_MEMBERS = {profile: figures(f"``{profile}`` # s # to # s") for profile in PROFILES}
+TOLERANCES = {profile: figures(f"`{profile}` # s # s # to # s") for profile in PROFILES}
+TWO_MEMBERS = {profile: figures(f"`{profile}` # s # to # s") for profile in PROFILES}
 (CRASH_SECONDS,) = figures("all members know in about # s")
 DISTANT_CRASH = figures("# s at a round-trip time of # ms")
 HANG = figures("is declared failed after # to # s")
 (CONTACT_LOST_SECONDS,) = figures("Within # s it gets")
 (PATIENCE,) = figures("seconds, # s by default")
-(SHORTENED_WAIT,) = figures("awareness_max=1`` gives about # s")
+(SHORTENED_WAIT,) = figures("awareness_max=1` gives about # s")
 (BOTH_PEERS_HANG,) = figures("2 of 3 processes hang about # s")
 JOINT_FAILURES = {
     (victims, size, failure): figures(f"{victims} of {size} {failure} # to # s")

@@ -14,6 +14,7 @@ import sys
 from importlib import import_module
 from operator import attrgetter
 from pathlib import Path
+from textwrap import dedent
 from types import ModuleType
 
 import attrs
@@ -24,6 +25,7 @@ import trio_gossip
 import trio_gossip.testing
 import trio_gossip_transports
 from tests.project.files import ROOT, project_files
+from tests.project.pages import DOCS, code_blocks, load
 from trio_gossip import Address, Config
 from trio_gossip._model.failures import RefusalReason
 from trio_gossip._util.text import installed_version
@@ -32,20 +34,10 @@ from trio_gossip.codec import NativeCodec
 from trio_gossip.codec.messages import Alive, IndirectPing, Nack, Ping
 from trio_gossip.engine import Engine, Notify, SendPacket
 
-DOCS = ROOT / "docs"
 PACKAGES = (trio_gossip, trio_gossip_transports, trio_gossip.testing)
-PAGES = project_files(DOCS, ".rst")
+PAGES = [*project_files(DOCS, ".md"), *project_files(DOCS, ".rst")]
 FILES = [ROOT / name for name in ("README.md", "CONTRIBUTING.md", "ARCHITECTURE.md")]
-LIMITS = (DOCS / "reference/limits.rst").read_text()
-
-
-def load(folder: str, name: str) -> ModuleType:
-    """Import a module from the documentation directory, which is not a package."""
-    sys.path.insert(0, str(DOCS / folder))
-    try:
-        return import_module(name)
-    finally:
-        sys.path.remove(str(DOCS / folder))
+LIMITS = (DOCS / "reference/all_limits.rst").read_text()
 
 
 bounds = load("_ext", "bounds")
@@ -82,28 +74,9 @@ def test_every_make_target_is_phony_and_documented():
 
 def test_install_instructions_use_a_git_url_not_a_package_index():
     package = project_files(ROOT / "trio_gossip", ".py")
-    for path in (*FILES, ROOT / "CHANGELOG.rst", *PAGES, *package):
+    for path in (*FILES, ROOT / "CHANGELOG.md", *PAGES, *package):
         for command in re.findall(r"pip install .*", path.read_text()):
             assert "trio-gossip" not in command or "git+" in command, path
-
-
-@pytest.mark.parametrize("path", [*FILES, *PAGES], ids=lambda path: path.name)
-def test_every_file_that_a_page_links_or_includes_exists(path: Path):
-    text = path.read_text()
-    links = re.findall(r"\]\((?!https?://)([^)#]+)\)", text)
-    links += re.findall(r"(?:literalinclude|include):: (\S+)", text)
-    links += [target for _, target in sources.FILE_LINK.findall(text)]
-    for link in links:
-        assert (path.parent / link).exists(), link
-
-
-@pytest.mark.parametrize("path", [*FILES, ROOT / "benchmarks" / "README.md"], ids=lambda p: p.name)
-def test_every_section_that_a_markdown_file_links_exists(path: Path):
-    for name, anchor in re.findall(r"\]\((?!https?://)([^)#]*)#([^)]+)\)", path.read_text()):
-        text = (path.parent / (name or path.name)).read_text()
-        titles = re.findall(r"(?m)^#+ (.+)$", text) + re.findall(r"(?m)^(.+)\n[-=~]{3,}$", text)
-        anchors = [re.sub(r"[^\w -]", "", title).lower().replace(" ", "-") for title in titles]
-        assert anchor in anchors, name
 
 
 # -- examples ---------------------------------------------------------------------------
@@ -112,7 +85,7 @@ def test_every_section_that_a_markdown_file_links_exists(path: Path):
 def python_blocks(path: Path) -> list[str]:
     text = path.read_text()
     if path.suffix == ".md":
-        return re.findall(r"```python\n(.+?)```", text, re.DOTALL)
+        return code_blocks(text, "python")
     found = re.findall(r"^( *)\.\. code-block:: python\n\n((?:\1   .*\n|\n)+)", text, re.MULTILINE)
     return [re.sub(rf"^{indent}   ", "", block, flags=re.MULTILINE) for indent, block in found]
 
@@ -136,12 +109,12 @@ def test_the_code_in_the_pages_is_python_and_uses_names_that_exist(path: Path):
                 assert {alias.name for alias in node.names} <= {*known[node.module]}
 
 
-QUICK_START = python_blocks(DOCS / "start/quickstart.rst")
+QUICK_START = python_blocks(DOCS / "start/quickstart.md")
 
 
 @pytest.mark.parametrize("block", QUICK_START, ids=range(len(QUICK_START)))
 def test_each_snippet_of_the_quick_start_has_its_imports(block: str):
-    module = symtable.symtable(block, "start/quickstart.rst", "exec")
+    module = symtable.symtable(block, "start/quickstart.md", "exec")
     defined = {each.get_name() for each in module.get_symbols() if each.is_local()}
     scopes = [module]
     for scope in scopes:
@@ -150,7 +123,7 @@ def test_each_snippet_of_the_quick_start_has_its_imports(block: str):
         assert used <= defined | set(vars(builtins))
 
 
-COMMAND = re.compile(r"(?m)^ *(?:[$#] )?(?:\S+/)?(?=trio-gossip )(.+)$|``(trio-gossip [^`]+)``")
+COMMAND = re.compile(r"(?m)^ *(?:[$#] )?(?:\S+/)?(?=trio-gossip )(.+)$|`(trio-gossip [^`]+)`")
 
 
 @pytest.mark.long
@@ -181,7 +154,7 @@ async def test_the_in_memory_example_reports_a_failure_as_documented(autojump_cl
     why = "its host reports that the process is gone; suspected by [ab](, confirmed by [ab])?"
     shape = re.compile(rf" *\d+ s ago: c (joined: [a-z ]+|(suspected|failed): {why})")
     shown = re.findall(
-        r"^   (.+ s ago: .+)$", (DOCS / "reference/api/transports.rst").read_text(), re.MULTILINE
+        r"^(.+ s ago: .+)$", (DOCS / "reference/api/transports.md").read_text(), re.MULTILINE
     )
     assert len(shown) == len(history)
     for line in (*shown, *history):
@@ -191,8 +164,8 @@ async def test_the_in_memory_example_reports_a_failure_as_documented(autojump_cl
 def test_the_example_that_drives_the_engine_prints_what_the_page_shows():
     example = load("examples", "drive_engine")
     lines = example.main()
-    page = (DOCS / "internals/engine.rst").read_text()
-    assert "\n".join(f"    {line}" for line in lines) in page
+    page = (DOCS / "internals/engine.md").read_text()
+    assert dedent("\n".join(lines)) in page
     assert example.main() == lines, "the same seed must give the same run"
 
 
@@ -256,7 +229,7 @@ def shown_limits(page: str) -> list[str]:
 @pytest.mark.long
 @pytest.mark.lint
 def test_every_limit_in_the_code_belongs_to_one_table_of_the_limits_page():
-    modules = shown_limits("reference/limits.rst")
+    modules = shown_limits("reference/all_limits.rst")
     for name in bounds.limits():
         assert sum(name.startswith(f"{module}.") for module in modules) == 1, name
 
@@ -287,7 +260,9 @@ def test_max_settings_constants_and_caches_are_recognized_as_limits():
 @pytest.mark.lint
 def test_the_limits_page_omits_only_caches_and_internal_timers():
     rows = {
-        name for wanted in shown_limits("reference/limits.rst") for name in bounds.listed(wanted)
+        name
+        for wanted in shown_limits("reference/all_limits.rst")
+        for name in bounds.listed(wanted)
     }
     caches = {f"{module}.{name}" for module, name in bounds.caches()}
     assert set(bounds.limits()) - rows == caches | bounds.INTERNAL_TIMERS
@@ -304,10 +279,10 @@ def test_no_page_or_counter_names_an_internal_timer():
 
 
 def test_the_readme_links_to_a_plain_table_of_limits_whose_numbers_are_all_checked():
-    (page,) = set(re.findall(r"\(docs/([\w/]*limits)\.rst\)", (ROOT / "README.md").read_text()))
-    text = (DOCS / f"{page}.rst").read_text()
-    opening = text.partition("\n---")[0]
-    rows = re.split(r"(?m)^=+ [= ]+\n", opening)[2].splitlines()
+    (page,) = set(re.findall(r"\(docs/([\w/]*limits)\.md\)", (ROOT / "README.md").read_text()))
+    text = (DOCS / f"{page}.md").read_text()
+    opening = text.partition("\n## ")[0]
+    _header, *rows = re.findall(r"(?m)^\| .+", opening)
     assert len(rows) > 10
     assert sources.find_missing_phrases(page, text) == []
     for row in rows:
@@ -316,23 +291,18 @@ def test_the_readme_links_to_a_plain_table_of_limits_whose_numbers_are_all_check
         assert sources.find_missing_phrases(page, outdated), row
 
 
-def test_the_guides_write_their_numbers_out():
-    with_roles = [path for path in PAGES if ":bound:" in path.read_text()]
-    assert {path.relative_to(DOCS).parts[0] for path in with_roles} <= {"reference", "internals"}
-
-
 def test_the_sidebar_has_a_section_for_each_folder_of_pages():
-    index = (DOCS / "index.rst").read_text()
-    sections = dict(re.findall(r":caption: (\w+)\n   :hidden:\n\n((?:   .+\n)+)", index))
+    index = (DOCS / "index.md").read_text()
+    sections = dict(re.findall(r"<!-- sidebar: (\w+)\n((?:.+\n)+?)-->", index))
     for caption, pages in sections.items():
         assert {page.partition("/")[0] for page in pages.split()} == {caption.lower()}
     entries = {path.relative_to(DOCS).parts[0] for path in PAGES}
-    assert entries == {"index.rst", *map(str.lower, sections)}
+    assert entries == {"index.md", *map(str.lower, sections)}
 
 
 @pytest.mark.parametrize("page", sources.NUMBERS)
 def test_a_guides_numbers_are_those_of_the_code(page):
-    text = (DOCS / f"{page}.rst").read_text()
+    text = (DOCS / f"{page}.md").read_text()
     assert sources.find_missing_phrases(page, text) == []
     outdated = re.sub(r"\d+", r"97\g<0>", text)
     assert len(sources.find_missing_phrases(page, outdated)) == len(sources.NUMBERS[page])
@@ -365,20 +335,6 @@ def test_a_stale_key_of_numbers_toml_fails_the_build(tmp_path):
     assert "the key 'gone' of numbers.toml names no page" in stale.stderr
 
 
-def test_each_included_example_has_a_plain_link():
-    for path in PAGES:
-        text = path.read_text()
-        linked = {target for _, target in sources.FILE_LINK.findall(text)}
-        for name in re.findall(r"literalinclude:: (\S+)", text):
-            assert name in linked or name.endswith((".out", ".txt")), path
-
-
-def test_every_limit_in_the_pages_exists_in_the_code():
-    for path in PAGES:
-        for name in re.findall(r":bound:`~?([^`]+)`", path.read_text()):
-            assert bounds.bound(name)
-
-
 @pytest.mark.long
 @pytest.mark.lint
 def test_lookup_of_an_unknown_limit_or_counter_fails():
@@ -399,7 +355,8 @@ def counter_descriptions() -> dict[str, str]:
 @pytest.mark.long
 @pytest.mark.lint
 def test_every_counter_in_the_pages_exists_in_the_code():
-    named = {name for path in PAGES for name in re.findall(r":counter:`([^`]+)`", path.read_text())}
+    text = "".join(path.read_text() for path in (*PAGES, ROOT / "CHANGELOG.md"))
+    named = set(re.findall(r"\[`([^`]+)`\]\([\w./]*#counters\)", text))
     assert named
     for name in named | set(counter_descriptions()):
         assert bounds.is_counter(name), name
@@ -442,7 +399,7 @@ def test_limits_named_in_counter_descriptions_exist_and_are_unambiguous():
 
 
 def test_every_term_in_the_claim_precedence_table_is_explained():
-    page = (DOCS / "internals/gossip.rst").read_text()
+    page = (DOCS / "internals/gossip.md").read_text()
     cells = {
         word
         for row in list(precedence.table())[1:]
@@ -513,6 +470,6 @@ def test_the_engine_follows_the_documented_memberlist_probe_timeline():
 
 def test_the_changelog_has_a_section_for_this_version():
     version = installed_version()
-    text = (ROOT / "CHANGELOG.rst").read_text()
-    sections = re.findall(r"^(\S+)(?:, .*)?\n-+$", text, re.MULTILINE)
+    text = (ROOT / "CHANGELOG.md").read_text()
+    sections = re.findall(r"^## (\S+)(?:, .*)?$", text, re.MULTILINE)
     assert sections[0] == version

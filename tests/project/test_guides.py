@@ -51,7 +51,7 @@ def test_a_program_that_only_starts_its_loop_names_the_other_one():
 
 
 def test_every_program_and_output_is_shown_in_a_page():
-    pages = "".join(page.read_text() for page in project_files(ROOT / "docs", ".rst"))
+    pages = "".join(page.read_text() for page in project_files(ROOT / "docs", ".md"))
     for output in OUTPUTS:
         assert f"examples/guides/{output.name}" in pages
         assert f"examples/guides/{output.stem}.py" in pages

@@ -8,10 +8,10 @@ import attrs
 from tests.project.files import ROOT
 from trio_gossip import Config, open_member
 
-PAGE = (ROOT / "docs" / "start/from_memberlist.rst").read_text()
+PAGE = (ROOT / "docs" / "start/from_memberlist.md").read_text()
 
 
 def test_every_argument_in_the_tables_exists():
-    named = set(re.findall(r"``(\w+)=", PAGE))
+    named = set(re.findall(r"`(\w+)=", PAGE))
     assert named
     assert named <= {*inspect.signature(open_member).parameters, *attrs.fields_dict(Config)}

@@ -176,9 +176,10 @@ def test_the_packages_can_be_imported_out_of_the_wheel(built: Built):
 
 @pytest.mark.long
 def test_the_sdist_contains_the_files_needed_for_tests_and_docs(built: Built):
-    for name in ("Makefile", "constraints.txt", "README.md", "LICENSE", "CHANGELOG.rst"):
+    for name in ("Makefile", "constraints.txt", "README.md", "LICENSE", "CHANGELOG.md"):
         assert (built.unpacked / name).is_file(), name
-    for path in (*project_files(ROOT / "tests", ".py"), *project_files(ROOT / "docs", ".rst")):
+    pages = [*project_files(ROOT / "docs", ".md"), *project_files(ROOT / "docs", ".rst")]
+    for path in (*project_files(ROOT / "tests", ".py"), *pages):
         assert (built.unpacked / path.relative_to(ROOT)).is_file(), path
     assert (built.unpacked / "docs" / "conf.py").is_file()
 

@@ -1,4 +1,4 @@
-"""The threat table of docs/operate/security.rst holds, cell by cell.
+"""The threat table of docs/operate/security.md holds, cell by cell.
 
 Each attack runs against two members on an in-memory network. Dropping needs no test, since anybody
 on the path can drop traffic. ``tests/transports/test_floods.py`` covers floods, and
@@ -7,7 +7,6 @@ on the path can drop traffic. ``tests/transports/test_floods.py`` covers floods,
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from pathlib import Path
 
@@ -23,11 +22,9 @@ from trio_gossip import Address, Transport
 from trio_gossip_transports import EncryptedTransport, Keyring, MemoryNetwork
 from trio_gossip_transports._tls.transport import TLSTransport
 
-PAGE = (Path(__file__).resolve().parents[2] / "docs" / "operate/security.rst").read_text()
-TABLE = PAGE[PAGE.index("* - mode") : PAGE.index("*Floods* are")]
-ROWS = [
-    [" ".join(cell.split()) for cell in re.split(r"\n +- ", row)] for row in TABLE.split("* - ")[1:]
-]
+PAGE = (Path(__file__).resolve().parents[2] / "docs" / "operate/security.md").read_text()
+TABLE = PAGE[PAGE.index("| mode |") :].partition("\n\n")[0]
+ROWS = [row.strip("| ").split(" | ") for row in TABLE.splitlines() if row.startswith("| ")]
 CELLS = {mode: cells for mode, *cells in ROWS}
 
 GENUINE, FORGED = b"\x81what-a-member-says", b"\x81what-nobody-says"
@@ -231,11 +228,11 @@ async def test_the_threat_table_matches_the_outcome_of_each_attack(
     assert forged == (ways if "forge" in on_path else set())
     assert ("forge" in off_path) == bool(forged)
     assert "deny" in on_path, "an on-path attacker can always drop packets"
-    if key_thief != "\\-":
+    if key_thief != "-":
         expected = {"as a member": both, "packets as a member; streams not at all": {"packets"}}
         expected["nothing without a certificate"] = set()
         assert set().union(*by_key) == expected[key_thief.partition(", and reads")[0]]
-    if certificate_thief != "\\-":
+    if certificate_thief != "-":
         expected = {"as the certificate's owner": both, "nothing without a key": set()}
         assert set().union(*by_certificate) == expected[certificate_thief.partition(";")[0]]
 

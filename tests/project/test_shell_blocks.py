@@ -9,12 +9,12 @@ from textwrap import dedent
 import pytest
 
 from tests.project.files import ROOT, project_files
+from tests.project.pages import CODE_BLOCK
 
 MARKDOWN_FILES = project_files(ending=".md")
 DOCUMENTS = [*MARKDOWN_FILES, *project_files(ending=".rst")]
 SHELLS = {"sh", "bash", "zsh", "shell"}
 
-MARKDOWN_BLOCK = re.compile(r"^ *```(?P<language>\S*)\n(?P<body>(?:.*\n)*?) *```$", re.MULTILINE)
 RST_BLOCK = re.compile(
     r"^( *)\.\. code(?:-block)?:: (?P<language>\S+)\n(?P<body>(?:\1 .*\n|\n)+)", re.MULTILINE
 )
@@ -26,7 +26,7 @@ COMMENT_OR_PATTERN = re.compile(r"(?<![^\s;&|])#|[*?\[]")
 def commands_in(document: str) -> list[str]:
     """Return the lines of shell blocks, and what follows the prompts in console blocks."""
     commands = []
-    for block in (*MARKDOWN_BLOCK.finditer(document), *RST_BLOCK.finditer(document)):
+    for block in (*CODE_BLOCK.finditer(document), *RST_BLOCK.finditer(document)):
         body = dedent(block["body"]).strip()
         if block["language"] in SHELLS:
             commands += body.splitlines()
@@ -52,7 +52,7 @@ def test_no_command_has_a_comment_or_an_unquoted_pattern():
 
 def test_no_markdown_block_escapes_the_check_by_naming_no_language():
     for path in MARKDOWN_FILES:
-        for block in MARKDOWN_BLOCK.finditer(path.read_text(encoding="utf-8")):
+        for block in CODE_BLOCK.finditer(path.read_text(encoding="utf-8")):
             assert block["language"], f"{path}: {block['body']}"
 
 

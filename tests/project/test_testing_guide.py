@@ -12,7 +12,7 @@ from tests.project.files import ROOT
 pytestmark = pytest.mark.long
 
 EXAMPLES = ROOT / "docs" / "examples"
-PAGE = (ROOT / "docs" / "testing" / "trio.rst").read_text()
+PAGE = (ROOT / "docs" / "testing" / "trio.md").read_text()
 TEST = (EXAMPLES / "test_word_counter.py").read_text()
 
 
@@ -26,7 +26,7 @@ def run_pytest(folder, test, arguments):
 
 
 def test_the_command_of_the_page_prints_what_the_page_shows(tmp_path):
-    arguments, summary = re.search(r"\$ pytest (.+)\n.+\n +(.+)", PAGE).groups()
+    arguments, summary = re.search(r"\$ pytest (.+)\n.+\n(.+)", PAGE).groups()
     done = run_pytest(tmp_path, TEST, arguments.split())
     assert done.returncode == 0, done.stdout
     assert done.stdout.splitlines()[-1].startswith(summary)

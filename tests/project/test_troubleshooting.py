@@ -22,7 +22,7 @@ from trio_gossip_transports import MemoryNetwork
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
 
 QUOTED = re.findall(
-    r"(?m)^``(.+)``\n   \S", (ROOT / "docs" / "operate/troubleshooting.rst").read_text()
+    r"(?m)^- `(.+)`\\\n  \S", (ROOT / "docs" / "operate/troubleshooting.md").read_text()
 )
 
 

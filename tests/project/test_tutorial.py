@@ -43,7 +43,7 @@ def check_chat(*hosts):
 
 def test_no_recipe_names_its_store_in_the_code_or_puts_it_in_the_working_directory():
     docs = ROOT / "docs"
-    pages = [ROOT / "README.md", docs / "index.rst", docs / "start/tutorial_fastapi.rst"]
+    pages = [ROOT / "README.md", docs / "index.md", docs / "start/tutorial_fastapi.md"]
     files = [*pages, *project_files(docs, ".py"), *project_files(docs / "deploy", ".yaml")]
     text = "".join(each.read_text() for each in files)
     assert not re.findall(r"""_member\(.*store=["'].*""", text)

@@ -1,22 +1,22 @@
 """Each step of the tutorial on trio, taken from its page and run as its reader would."""
 
 import re
-from textwrap import dedent, indent
+from textwrap import indent
 
 import pytest
 
 from tests.project.files import ROOT
+from tests.project.pages import code_blocks
 from tests.project.terminal import Terminal, split_session
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
-PAGE = (ROOT / "docs" / "start/tutorial_trio.rst").read_text()
+PAGE = (ROOT / "docs" / "start/tutorial_trio.md").read_text()
 
 
 def blocks(step, language):
-    section = re.split(r"\n\d\. .+\n-+\n", PAGE)[step]
-    found = re.findall(rf"code-block:: {language}\n\n((?:   .*\n|\n)+)", section)
-    return [dedent(each).strip("\n") + "\n" for each in found]
+    section = re.split(r"\n## \d\. .+\n", PAGE)[step]
+    return code_blocks(section, language)
 
 
 @pytest.fixture

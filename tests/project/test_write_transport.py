@@ -34,7 +34,7 @@ def test_the_transport_passes_the_suite_without_plugins_or_configuration(socket_
     )
     assert done.returncode == 0, done.stdout
     assert "77 passed, 3 skipped" in done.stdout
-    assert "77 passed, 3 skipped" in (ROOT / "docs" / "guides/write_transport.rst").read_text()
+    assert "77 passed, 3 skipped" in (ROOT / "docs" / "guides/write_transport.md").read_text()
 
 
 async def test_a_live_transport_keeps_its_files_and_a_closed_one_leaves_none(socket_folder):

@@ -1,17 +1,17 @@
 """The programs and commands that the FastAPI tutorial shows."""
 
 import re
-from textwrap import dedent, indent
+from textwrap import indent
 
 from tests.project.files import ROOT
+from tests.project.pages import code_blocks
 
-PAGE = (ROOT / "docs" / "start/tutorial_fastapi.rst").read_text()
+PAGE = (ROOT / "docs" / "start/tutorial_fastapi.md").read_text()
 
 
 def blocks(step, language):
-    section = re.split(r"\n\d\. .+\n-+\n", PAGE)[step]
-    found = re.findall(rf"code-block:: {language}\n\n((?:   .*\n|\n)+)", section)
-    return [dedent(each).strip() + "\n" for each in found]
+    section = re.split(r"\n## \d\. .+\n", PAGE)[step]
+    return code_blocks(section, language)
 
 
 def app_after(step):

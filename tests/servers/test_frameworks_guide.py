@@ -1,24 +1,23 @@
 """The guide to web frameworks, with its own programs, commands and outputs."""
 
-import re
 import time
-from textwrap import dedent
 
 import pytest
 
 from tests.project.files import ROOT
+from tests.project.pages import code_blocks
 from tests.project.terminal import PATIENCE, Terminal, split_session
 from trio_gossip import MemberFailed, MemberLeft, start_member
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
-PAGE = (ROOT / "docs" / "guides/frameworks.rst").read_text()
+PAGE = (ROOT / "docs" / "guides/frameworks.md").read_text()
 
 
 def block(heading, language):
     """Return the first code block in a language after a heading."""
-    section = PAGE.partition(f"\n{heading}\n---")[2]
-    return dedent(re.search(rf"code-block:: {language}\n\n((?:   .*\n)+)", section)[1])
+    section = PAGE.partition(f"\n## {heading}\n")[2]
+    return code_blocks(section, language)[0]
 
 
 @pytest.fixture

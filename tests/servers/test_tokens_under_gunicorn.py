@@ -20,7 +20,7 @@ REVOKED = (200, ['{"revoked":true}'])
 def test_tokens_stay_revoked_through_max_requests_and_sighup(tmp_path):
     for package in ("flask", "gunicorn"):
         pytest.importorskip(package)
-    page = (ROOT / "docs/start/from_redis.rst").read_text()
+    page = (ROOT / "docs/start/from_redis.md").read_text()
     (command,) = re.findall(r"TRIO_GOSSIP_STORE=\S+ (gunicorn .*)", page)
     command = re.sub(r"--max-requests \d+", "--max-requests 4", command)
 

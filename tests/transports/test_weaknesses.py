@@ -1,4 +1,4 @@
-"""Tests that demonstrate the limitations and check the figures in docs/operate/security.rst."""
+"""Tests that demonstrate the limitations and check the figures in docs/operate/security.md."""
 
 from contextlib import asynccontextmanager, suppress
 

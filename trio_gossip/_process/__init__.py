@@ -6,7 +6,7 @@ though the existing ones may be corrected. Each module's docstring names the pub
 and what would let us delete the module.
 
 Each use keeps a promise of the manual, and the member must still run if a private name disappears.
-The promises are in ``docs/reference/process.rst``, unless another page is named.
+The promises are in ``docs/reference/process.md``, unless another page is named.
 
 ``signals``
     * A SIGTERM handler, and the module of the SIGINT handler: SIGTERM drains, then acts as Ctrl-C.
@@ -24,7 +24,7 @@ The promises are in ``docs/reference/process.rst``, unless another page is named
       ends the program.
 ``worker_threads``
     * Trio's ``PARENT_TASK_DATA`` and ``Cancelled._create``: a plain handler can use
-      ``trio.from_thread`` (``guides/asyncio_and_threads.rst``).
+      ``trio.from_thread`` (``guides/asyncio_and_threads.md``).
 ``program_end``
     * A finalizer of multiprocessing: a member leaves at exit, also in a child process.
     * ``threading._register_atexit``: calls and jobs finish while thread pools still work.
@@ -33,13 +33,13 @@ The promises are in ``docs/reference/process.rst``, unless another page is named
 ``libraries``
     * Celery's shutdown signal: a worker's member leaves at exit.
     * The name of anyio's backend: a cancelled block is shielded while it drains
-      (``operate/shutdown.rst``).
+      (``operate/shutdown.md``).
     * OpenTelemetry's key for suppression: a suppressed call has no client span
-      (``operate/monitoring.rst``).
+      (``operate/monitoring.md``).
 ``fork``
     * Fork hooks: a child does not hold its parent's ports or store, nor reuse its nonces.
     * Trio's thread cache: a worker that uWSGI has forked can start a member
-      (``guides/frameworks.rst``).
+      (``guides/frameworks.md``).
 ``gil``
     * The switch interval: threads that compute do not get the member declared failed.
     * ``sys._is_gil_enabled``: without a GIL, the interval stays and no loop pauses.
@@ -47,25 +47,25 @@ The promises are in ``docs/reference/process.rst``, unless another page is named
     * A blocked SIGURG, a CPU timer and sleeps: calls and messages stay fast in a saturated loop.
 ``quiet_end``
     * ``Thread._invoke_excepthook``: a thread that offers a job ends with its member, without a
-      traceback (``guides/jobs.rst``).
+      traceback (``guides/jobs.md``).
     * An error filter in Sentry's global scope: the end of such a thread or task is not reported.
 ``recancel``
     * A weak reference to the cancellation, and ``_asyncio_future_blocking``: a function that
-      swallows its cancellation is cancelled again (``guides/jobs.rst``).
+      swallows its cancellation is cancelled again (``guides/jobs.md``).
 ``executor_work``
     * The stacks of all threads, and the executors' work items: after a timeout, a job waits for
-      its threads of ``asyncio.to_thread`` (``guides/jobs.rst``).
+      its threads of ``asyncio.to_thread`` (``guides/jobs.md``).
 ``job_frames``
     * The frames of a ``SystemExit``: a signal handler's exit ends the program, whereas a job's own
       exit ends only its run.
     * Bytecode and error texts: a function that needs the loop only to make the awaitable that it
-      returns still works (``guides/jobs.rst``).
+      returns still works (``guides/jobs.md``).
 ``django_connections``
     * Django's connections of a thread: jobs and handlers keep and release them as requests do
-      (``guides/frameworks.rst``).
+      (``guides/frameworks.md``).
 ``django_caches``
     * The context variable behind Django's cache clients: each worker thread reuses its own clients
-      (``guides/frameworks.rst``).
+      (``guides/frameworks.md``).
 ``poller``
     * Three attributes of trio's run loop: the measured speed of calls on asyncio and threads.
 

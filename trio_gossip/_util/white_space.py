@@ -1,7 +1,7 @@
 """The white space after a typed value's JSON, which holds the marks of its unset fields.
 
 ``_api/typed/marks.py`` says what the marks mean. Their bytes are handled here, so that the command
-line can leave them out without importing trio. ``docs/internals/wire_services.rst`` specifies the
+line can leave them out without importing trio. ``docs/internals/wire_services.md`` specifies the
 format.
 """
 

@@ -2,7 +2,7 @@
 
 They let a member pass over the processes of other clusters without contacting them, and tell a
 wrong key from another cluster. They are not authenticated, so they only decide which addresses are
-dialled. ``docs/internals/wire.rst`` specifies the format.
+dialled. ``docs/internals/wire.md`` specifies the format.
 """
 
 from __future__ import annotations

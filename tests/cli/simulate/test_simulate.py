@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 import subprocess
-import textwrap
 from functools import partial
 from pathlib import Path
 
@@ -238,7 +237,7 @@ def test_the_progress_bar_is_drawn_only_on_a_terminal(monkeypatch, capsys):
 @pytest.mark.long
 def test_the_sample_in_the_docs_matches_the_real_output():
     """The sample is machine-independent: rules, members and digest depend only on the version."""
-    page = (Path(__file__).parents[3] / "docs" / "testing" / "simulation.rst").read_text()
-    shown = page.partition(f"$ trio-gossip {SAMPLE}\n")[2].partition("\n\n``--nodes")[0]
+    page = (Path(__file__).parents[3] / "docs" / "testing" / "simulation.md").read_text()
+    shown = page.partition(f"$ trio-gossip {SAMPLE}\n")[2].partition("```")[0]
     printed = simulate(*SAMPLE.replace(" --html out.html", "").split()[1:]).stdout
-    assert textwrap.dedent(shown).rstrip() == printed.rstrip()
+    assert shown.rstrip() == printed.rstrip()

@@ -269,7 +269,7 @@ class History(Judge):
 
         They have to declare each of the others failed first. That is slowest for two workers,
         which can give a suspicion only one of its two confirmations. The timeout is the formula
-        of ``docs/internals/probes_and_suspicions.rst``, and is not taken from the code.
+        of ``docs/internals/probes_and_suspicions.md``, and is not taken from the code.
         """
         lacks_confirmation = len(near) == 2 and len(self.workers) > 3
         if self.detector != "evidence" or not lacks_confirmation:

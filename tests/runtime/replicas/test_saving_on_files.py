@@ -63,7 +63,7 @@ def test_a_flipped_byte_fails_the_check_of_the_configuration(store):
 
 
 def test_the_guides_sql_removes_a_saved_replica(store):
-    (statement,) = re.findall(r'"(DELETE .+)"', (ROOT / "docs/guides/replicas.rst").read_text())
+    (statement,) = re.findall(r'"(DELETE .+)"', (ROOT / "docs/guides/replicas.md").read_text())
     with closing(sqlite3.connect(store)) as database, database:
         database.execute(statement)
     assert not words_in(store)

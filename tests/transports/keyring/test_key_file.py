@@ -92,9 +92,9 @@ def test_arbitrary_content_yields_valid_keys_or_raises_value_error(tmp_path_fact
         assert all(len(key.secret) in (16, 24, 32) for key in read_keys(path))
 
 
-def test_the_key_id_line_documented_in_encryption_rst_is_accepted(path):
-    page = (Path(__file__).parents[3] / "docs" / "operate/encryption.rst").read_text()
-    [keyword] = re.findall(r"``(\w+) ID`` is the id of a", page)
+def test_the_key_id_line_documented_in_the_manual_is_accepted(path):
+    page = (Path(__file__).parents[3] / "docs" / "operate/encryption.md").read_text()
+    [keyword] = re.findall(r"`(\w+) ID` is the id of a", page)
     assert Keyring.load(put(path, f"{ONE}\n{keyword} 00112233\n")).list() == (Key(K1),)
 
 

@@ -2,7 +2,7 @@
 
 Marks have the shape of the value that they describe, and None stands for a part without any. They
 follow the value's JSON as white space, so other readers get the same value with all its fields.
-``docs/internals/wire_services.rst`` specifies the format.
+``docs/internals/wire_services.md`` specifies the format.
 """
 
 from __future__ import annotations

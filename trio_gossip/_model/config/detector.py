@@ -12,7 +12,7 @@ class DetectorConfig:
     """Settings that control how failures are detected, and how long each kind is tolerated.
 
     Times are in seconds. The first group of fields configures the default detector (see
-    ``docs/internals/probes_and_suspicions.rst``). The second group configures
+    ``docs/internals/probes_and_suspicions.md``). The second group configures
     ``detector="memberlist"``. A member logs a warning at startup for each setting that its detector
     ignores.
     """

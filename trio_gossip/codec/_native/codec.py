@@ -1,7 +1,7 @@
 """The codec for version 1 of the native wire format: CBOR arrays in datagrams and stream frames.
 
 A packet is ``[version, message, ...]``, and a message is ``[code, field, ...]``. A frame is a
-four-byte big-endian length followed by ``[version, code, field, ...]``. ``docs/internals/wire.rst``
+four-byte big-endian length followed by ``[version, code, field, ...]``. ``docs/internals/wire.md``
 specifies the format.
 
 A malformed message invalidates its whole packet. A message with an unknown code is skipped, so that
@@ -174,7 +174,7 @@ class NativeCodec:
         messages = [_decode_message(item) for item in load_arrays_untrusted(data, start, count)]
         # A mark that was not removed above differs from ours, or this member has none yet. A
         # packet without a mark passes: a member that was given no cluster name may join a named
-        # cluster, and sends no mark until it has adopted the id (see docs/internals/wire.rst,
+        # cluster, and sends no mark until it has adopted the id (see docs/internals/wire.md,
         # "Cluster id").
         last = messages[-1]
         if type(last) is Belongs and fields.are_other_clusters(last.cluster, self._cluster):

@@ -9,5 +9,5 @@ recovery or failure. ``lifelines`` and ``fast_probe`` detect a crash without wai
 ``reachability`` (a self-check) work with both detectors.
 
 A detector changes the membership table only through ``_claims``.
-``docs/internals/probes_and_suspicions.rst`` describes the protocol.
+``docs/internals/probes_and_suspicions.md`` describes the protocol.
 """

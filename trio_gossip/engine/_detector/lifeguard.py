@@ -9,7 +9,7 @@ of Lifeguard apply:
 - The buddy system: a ping to a suspect carries the accusation.
 
 At most one probe runs at a time, and every suspicion is gossiped immediately. These rules use no
-lifelines and no kernel evidence. ``docs/internals/probes_and_suspicions.rst`` has the timeline.
+lifelines and no kernel evidence. ``docs/internals/probes_and_suspicions.md`` has the timeline.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ longest for a paused process. It is also scaled by the local health score.
 
 An accuser's evidence only ever rises, in the order ``SILENT``, ``STALLED``, ``REFUSED``. A deadline
 is never earlier than ``min_public`` after the suspicion became public here.
-``docs/internals/probes_and_suspicions.rst`` has the formula.
+``docs/internals/probes_and_suspicions.md`` has the formula.
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ so a broken connection needs no log of missed writes.
 
 To learn that its writes have arrived, the sender sends a numbered *mark* after them, which the
 receiver acknowledges. A mark may have to wait behind megabytes, so the receiver says meanwhile that
-it is at work. ``docs/internals/wire_services.rst`` has the format.
+it is at work. ``docs/internals/wire_services.md`` has the format.
 
 Writes may outrun the link. They then wait in a *backlog*, which keeps each key once, and they take
 turns with a running comparison. So neither a mark nor a comparison waits without end.

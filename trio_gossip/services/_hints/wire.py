@@ -1,4 +1,4 @@
-"""The datagrams of the hints service; ``docs/internals/wire_services.rst`` specifies them."""
+"""The datagrams of the hints service; ``docs/internals/wire_services.md`` specifies them."""
 
 from __future__ import annotations
 

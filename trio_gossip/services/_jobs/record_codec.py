@@ -1,6 +1,6 @@
 """The encoding of a job's record, in messages and in the store.
 
-``docs/internals/wire_services.rst`` specifies it: a header, and then the parts that the header's
+``docs/internals/wire_services.md`` specifies it: a header, and then the parts that the header's
 flags name.
 """
 

@@ -1,6 +1,6 @@
 """The datagrams in which members compare their settings.
 
-``docs/internals/wire_services.rst`` specifies them.
+``docs/internals/wire_services.md`` specifies them.
 """
 
 from __future__ import annotations

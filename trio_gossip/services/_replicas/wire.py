@@ -1,4 +1,4 @@
-"""The names and payloads of a replica; see ``docs/internals/wire_services.rst``."""
+"""The names and payloads of a replica; see ``docs/internals/wire_services.md``."""
 
 from __future__ import annotations
 

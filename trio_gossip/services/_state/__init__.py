@@ -1,6 +1,6 @@
 """Replicated key-value state: eventually consistent, and the last writer wins.
 
-``docs/internals/state_replication.rst`` has the rules. ``catch_up.py`` decides whether a member
+``docs/internals/state_replication.md`` has the rules. ``catch_up.py`` decides whether a member
 lacks the state, and ``lineage.py`` warns of old and foreign stores.
 
 ``tests/services/state/test_schedules.py`` breaks each rule on purpose. ``test_shared.py`` and

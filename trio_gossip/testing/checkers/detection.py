@@ -1,7 +1,7 @@
 """Checkers for the failure detector: accuracy, detection time and probe rate.
 
 Accuracy means that a running member is not declared failed. The bounds come from SWIM and Lifeguard
-for memberlist's detector, and from ``docs/internals/probes_and_suspicions.rst`` for the evidence
+for memberlist's detector, and from ``docs/internals/probes_and_suspicions.md`` for the evidence
 detector.
 """
 # ruff: noqa: D102 - the hooks are described in Observer and Checker
@@ -289,7 +289,7 @@ class GoneIsKnown(Checker):
     ``floor_silent`` instead, plus time for the update to spread.
 
     The bound for a lost host also applies to a killed process if stream pings or kernel evidence
-    are disabled (``docs/internals/probes_and_suspicions.rst``).
+    are disabled (``docs/internals/probes_and_suspicions.md``).
 
     The rule applies if ring probing is enabled and at least three members have been running for a
     few seconds, and only to observers that run for the whole time. The bounds are in virtual time

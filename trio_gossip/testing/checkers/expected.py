@@ -90,7 +90,7 @@ def attempt_seconds(config: Config) -> float:
     """Return the maximum duration of one probe round of a healthy process, in seconds.
 
     A round is one timeout for the direct ping, plus three indirect attempts of two timeouts each
-    (``docs/internals/probes_and_suspicions.rst``).
+    (``docs/internals/probes_and_suspicions.md``).
     """
     return 7 * config.rto_ceil + 0.03
 

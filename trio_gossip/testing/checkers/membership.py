@@ -87,7 +87,7 @@ class VersionsWithoutGap(PeriodicChecker):
 
 
 class LegalTransitions(Checker):
-    """Membership events follow the state machine in ``docs/start/concepts.rst``. For example, a
+    """Membership events follow the state machine in ``docs/start/concepts.md``. For example, a
     member joins only if it was unknown, failed or left, recovers only if it was suspect, and is
     reaped only if it was failed or left.
 
@@ -454,7 +454,7 @@ class LivesApart(Checker):
     of the old process, then the join of the new one. No other event changes a member's ``life``.
     Once the cluster has converged, every member has been told the current ``life`` of every other.
 
-    ``docs/start/concepts.rst`` describes this. An unknown ``life`` (0), as reported by peers that
+    ``docs/start/concepts.md`` describes this. An unknown ``life`` (0), as reported by peers that
     do not transmit the field, is ignored.
     """
 
@@ -514,7 +514,7 @@ class LivesApart(Checker):
 class EndedIsGone(Checker):
     """A running process is never declared failed with the reason *ended*. A broken lifeline
     triggers a fast probe, and is never a verdict by itself
-    (``docs/internals/probes_and_suspicions.rst``). A member that answers the fast probe, even
+    (``docs/internals/probes_and_suspicions.md``). A member that answers the fast probe, even
     through an intermediary, is not declared ended either.
 
     The first part does not apply after forged packets were injected. Nor does it apply after the

@@ -6,7 +6,7 @@ a receiver issues a random session token to the sender, and then accepts each co
 datagram recorded before the receiver started, or addressed to another receiver, lacks a valid token
 and cannot be replayed.
 
-``docs/internals/wire_sealed.rst`` specifies the bytes.
+``docs/internals/wire_sealed.md`` specifies the bytes.
 """
 
 from __future__ import annotations
