@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from trio_gossip import LocalProtocolError, MessageReceived, Topic, open_member, start_member
+from trio_gossip_transports import Key
 
 pytestmark = pytest.mark.sockets
 
@@ -82,3 +83,28 @@ def test_a_subscription_does_not_look_like_an_async_context_manager(run):
                 assert not hasattr(subscription, "__aexit__")
 
     run(check)
+
+
+def test_a_value_that_is_not_bytes_names_the_other_ways_to_set_it(run):
+    async def check(cluster):
+        for keys in (cluster.state, cluster.shared, cluster.expiring("bids", ttl=5)):
+            with pytest.raises(TypeError, match=r"bytes, not Decimal; .*set_json.*SharedValue"):
+                keys.set("bid", Decimal(1))
+
+    run(check)
+
+
+def test_a_key_in_place_of_a_keyring_says_how_to_make_one():
+    key = Key.generate()
+
+    async def with_tasks():
+        async with open_member("a", HERE, keyring=key):
+            pass
+
+    def with_threads():
+        with start_member("a", HERE, keyring=key):
+            pass
+
+    for start in (lambda: trio.run(with_tasks), lambda: asyncio.run(with_tasks()), with_threads):
+        with pytest.raises(TypeError, match=r"not Key; pass Keyring\(\[key\]\), or .*path"):
+            start()

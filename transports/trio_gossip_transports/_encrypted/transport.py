@@ -140,7 +140,10 @@ class EncryptedTransport(TransportWrapper[EncryptedStatistics]):
             accept_plain = True
             send_plain = True
         if not isinstance(keyring, Keyring):
-            raise TypeError(f"keyring must be a Keyring, not {type(keyring).__name__}")
+            raise TypeError(
+                f"keyring must be a Keyring, not {type(keyring).__name__}; pass Keyring([key]), "
+                "or Keyring.load(path, autosave=True) for a key file"
+            )
         if len(label) > LABEL_BYTES_MAX:
             raise ValueError(f"label has {len(label)} bytes; the limit is {LABEL_BYTES_MAX}")
         if sealing not in ("native", "memberlist"):

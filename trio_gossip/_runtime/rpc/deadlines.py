@@ -34,6 +34,8 @@ class Deadline:
     def error(self) -> CallTimeoutError:
         """Return the error for the caller."""
         text = f"the call {self._name!r} did not end within {self.seconds:g} s"
+        if self.unresponsive is not None:  # a routed call does not otherwise show whose log to read
+            text = f"{self.unresponsive}: {text}"
         cause = "" if self.explain is None else self.explain()
         return CallTimeoutError(f"{text}: {cause}" if cause else text)
 
