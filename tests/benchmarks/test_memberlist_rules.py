@@ -20,8 +20,8 @@ vanish = partial(Simulation.crash, host=True)
 @pytest.mark.parametrize(
     ("victims", "size", "fault", "settings", "documented"),
     [
-        (1, 3, hang, MEMBERLIST, figures("memberlist's rules take # to # s")),
-        (2, 3, vanish, MEMBERLIST, figures("Those rules take # to # s")),
+        (1, 3, hang, MEMBERLIST, figures("memberlist's rules take # to # s, because")),
+        (2, 3, vanish, MEMBERLIST, figures("memberlist's rules take # to # s, instead")),
         (8, 12, vanish, {}, figures("They need # to # s")),
         (8, 12, vanish, MEMBERLIST, figures("against # to # s with memberlist's rules")),
     ],
