@@ -88,8 +88,10 @@ class Trace:
 
     def add_to_story(self, time: float, kind: str, node: str, text: str) -> None:
         """Append a line to the story. Any thread may call this."""
-        position = self.count + len(self._batch)
-        self._story.append((position, time, kind, node, text))
+        self._story.append((self._next_position(), time, kind, node, text))
+
+    def _next_position(self) -> int:
+        return self.count + len(self._batch)
 
     def _flush(self) -> None:
         """Hash and store the pending records. Batching is much cheaper than hashing each record."""
@@ -133,14 +135,17 @@ class Trace:
 
     def with_story(self) -> Iterator[Record]:
         """Return an iterator over the kept records, with the story's lines in their places."""
+        return (record for _, record in self._with_positions())
+
+    def _with_positions(self) -> Iterable[tuple[int, Record]]:
+        """Return the kept records and the story, each with the number of records before it."""
         numbered = enumerate(self, start=self.dropped)
         story: Iterator[tuple[int, Record]] = (
             (position, (time, kind, node, "", visible(text)))
             for position, time, kind, node, text in self._story.copy()
         )
         # Of equal positions, `merge` takes the story's first: it was told before that record.
-        merged = merge(story, numbered, key=itemgetter(0))
-        return (record for _, record in merged)
+        return merge(story, numbered, key=itemgetter(0))
 
     def diff(self, other: Trace, *, context: int = 3) -> str:
         """Describe where ``other`` first differs from this trace, or return "" if they are equal.

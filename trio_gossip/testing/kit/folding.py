@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from itertools import groupby
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from trio_gossip.testing.trace import line_of
 
@@ -25,48 +25,83 @@ FIRST_OF_SHAPE: Final = 2
 LAST_OF_CHAPTER: Final = 12
 """Number of lines at the end of a chapter that are never folded."""
 
-_CHAPTER_ENDS: Final = ("fault", "start", "end")
+CHAPTER_ENDS: Final = ("fault", "start", "end")
+"""The kinds of record that end a chapter."""
 
+_TOKEN: Final = re.compile(r"token \d+")
 _QUOTED: Final = re.compile(r"'[^']*'|token \d+")
 _WORD_WITH_DIGIT: Final = re.compile(r"[\w-]*\d[\w-]*")
 
 
-def folded_lines(story: Iterable[Record]) -> list[str]:
+class Line(NamedTuple):
+    """A line of the report, and the records that it shows or counts."""
+
+    text: str
+    records: list[Record]
+
+    @property
+    def kind(self) -> str | None:
+        """Return the kind of the record that the line shows, or None if it is a count."""
+        return self.records[0][1] if len(self.records) == 1 else None
+
+
+def fold(story: Iterable[Record]) -> list[Line]:
     """Return the lines of a story, with one line in place of each run of repetitions."""
-    lines: list[str] = []
-    for is_chapter_end, group in groupby(story, lambda record: record[1] in _CHAPTER_ENDS):
+    lines: list[Line] = []
+    for is_chapter_end, group in groupby(story, lambda record: record[1] in CHAPTER_ENDS):
         records = list(group)
-        lines += map(line_of, records) if is_chapter_end else _folded_chapter(records)
+        lines += map(_shown, records) if is_chapter_end else _folded_chapter(records)
     return lines
 
 
-def _folded_chapter(records: list[Record]) -> Iterator[str]:
+def folded_lines(story: Iterable[Record]) -> list[str]:
+    """Return the text of each line of the folded story."""
+    return [line.text for line in fold(story)]
+
+
+def _shown(record: Record) -> Line:
+    return Line(line_of(record), [record])
+
+
+def _folded_chapter(records: list[Record]) -> Iterator[Line]:
     seen: Counter[tuple[str, str, str]] = Counter()
     repeats: list[Record] = []
     for record in records[:-LAST_OF_CHAPTER]:
-        shape = _shape_of(record)
+        shape = _shape_to_fold(record)
         seen[shape] += 1
         if seen[shape] > FIRST_OF_SHAPE:
             repeats.append(record)
         else:
             yield from _folded(repeats)
             repeats = []
-            yield line_of(record)
+            yield _shown(record)
     yield from _folded(repeats)
-    yield from map(line_of, records[-LAST_OF_CHAPTER:])
+    yield from map(_shown, records[-LAST_OF_CHAPTER:])
 
 
-def _folded(repeats: list[Record]) -> Iterator[str]:
-    """Yield one line for a run of repetitions. A single repetition is shorter as it is."""
-    if len(repeats) <= 1:
-        yield from map(line_of, repeats)
-        return
-    kinds = Counter(kind for _, kind, *_ in repeats)
+def _folded(repeats: list[Record]) -> Iterator[Line]:
+    if repeats:
+        yield summary_of(repeats, "more of the same")
+
+
+def summary_of(records: list[Record], label: str) -> Line:
+    """Return one line that counts records by their kind. A single record is shorter as it is."""
+    if len(records) == 1:
+        return _shown(records[0])
+    kinds = Counter(kind for _, kind, *_ in records)
     counts = ", ".join(f"{count} {kind}" for kind, count in kinds.items())
-    yield f"{'...':>12} more of the same until {repeats[-1][0]:.6f}: {counts}"
+    return Line(f"{'...':>12} {label} until {records[-1][0]:.6f}: {counts}", records)
 
 
-def _shape_of(record: Record) -> tuple[str, str, str]:
+def _shape_to_fold(record: Record) -> tuple[str, str, str]:
+    _, kind, member, _, text = record
+    if kind == "job":
+        # The start of `shard-2` does not repeat that of `shard-1`.
+        return kind, member, _TOKEN.sub("token #", str(text))
+    return shape_of(record)
+
+
+def shape_of(record: Record) -> tuple[str, str, str]:
     """Return a record without its time, and without the numbers that vary from line to line.
 
     The numbers in the names of members stay, since ``web-1`` and ``web-2`` are not the same.

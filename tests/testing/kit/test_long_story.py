@@ -1,0 +1,131 @@
+"""Tests of what a failure's report keeps of a long story, and of how it counts the rest."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+
+import pytest
+
+from trio_gossip.testing import GossipNetwork, Trace
+from trio_gossip.testing.kit import faults
+from trio_gossip.testing.kit.report import STORY_LINES, failure_report
+from trio_gossip.testing.kit.retention import RetainingTrace
+from trio_gossip.testing.kit.shortening import JOB_LINES, LAST_LINES
+
+
+def story_lines(network):
+    """Return the report's story, with its heading."""
+    report = failure_report(network, "test_it.py::test_it")
+    return report.partition("non-packet records")[0].splitlines()[3:-1]
+
+
+def count_shown(lines):
+    return Counter(line.split()[1] for line in lines if line.split()[0][0].isdigit())
+
+
+def count_all(lines):
+    """Count the lines of each kind, whether shown, folded or left out."""
+    kinds = count_shown(lines)
+    for line in lines:
+        if line.split()[0] == "...":
+            for count, kind in re.findall(r"(\d+) (\w+)", line):
+                kinds[kind] += int(count)
+    return kinds
+
+
+def add_chapters(trace, count, job):
+    for number in range(count):
+        trace.add(number, "fault", "a", "", "pause")
+        for _ in range(3):
+            trace.add_to_story(number, "call", "a", "calls 'get' on b")
+            trace.add_to_story(number, "job", "a", f"starts {job.format(number)!r}")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("keep", "calls"), [(faults.RECORDS, 100), (500, 10)])
+def test_many_calls_hide_no_fault_and_no_job(keep, calls, monkeypatch):
+    monkeypatch.setattr(faults, "RECORDS", keep)
+    network = GossipNetwork()
+
+    async def nothing(*_):
+        return b""
+
+    async def main():
+        async with network.clusters("a", "b") as (a, b):
+            b.answers("get")(nothing)
+            await a.run_once("mail", nothing)
+            for _ in range(20):
+                with network.slow(0.001):
+                    for _ in range(calls):
+                        await a.ask("b", "get", b"")
+
+    network.run(main)
+    lines = story_lines(network)
+    assert count_shown(lines)["fault"] == 40
+    assert count_shown(lines)["job"] == 2
+    assert len(lines) < 2 * LAST_LINES
+    assert lines[0].startswith("the trace has dropped") == (keep == 500)
+
+
+@pytest.mark.parametrize("job", ["tick", "mail-{}"])
+@pytest.mark.parametrize("chapters", [150, 400])
+def test_frequent_jobs_crowd_out_neither_faults_nor_a_rare_job(job, chapters):
+    network = GossipNetwork()
+    network.trace.add_to_story(0, "job", "a", "starts 'rare'")
+    add_chapters(network.trace, chapters, job)
+    heading, *lines = story_lines(network)
+    assert heading == "the story, shortened (trace.lines() has more):"
+    assert lines[0].endswith("starts 'rare'")
+    assert len(lines) <= STORY_LINES
+    assert count_shown(lines)["fault"] == chapters
+    assert count_shown(lines[:-LAST_LINES])["job"] <= JOB_LINES
+    assert count_all(lines) == {"fault": chapters, "call": 3 * chapters, "job": 3 * chapters + 1}
+
+
+def test_too_many_faults_are_cut_and_counted():
+    network = GossipNetwork()
+    add_chapters(network.trace, 600, "tick")
+    _, *lines = story_lines(network)
+    assert len(lines) == STORY_LINES
+    assert re.search(r"left out until .* \d+ fault", lines[0])
+    assert count_all(lines) == {"fault": 600, "call": 1800, "job": 1800}
+
+
+def test_the_runs_of_one_job_are_folded_but_numbered_jobs_are_not():
+    network = GossipNetwork()
+    network.trace.add(0, "start", "a", "", "")
+    for number in range(32):
+        network.trace.add_to_story(0, "job", "a", f"starts 'shard-{number}' with token 1")
+    for number in range(1000):
+        network.trace.add_to_story(0, "job", "a", f"starts 'tick' with token {number}")
+    heading, *lines = story_lines(network)
+    assert heading == "the story:"
+    assert sum("shard" in line for line in lines) == 32
+
+
+@pytest.mark.parametrize("flood", ["packets", "calls", "both"])
+def test_dropped_faults_and_jobs_keep_their_order_and_the_digest(flood):
+    whole = Trace()
+    small = RetainingTrace(keep=20)
+    for trace in (whole, small):
+        add_chapters(trace, 3, "mail-{}")
+        for _ in range(20):
+            if flood != "calls":
+                trace.add(3, "send", "a", "b", b"")
+            if flood != "packets":
+                trace.add_to_story(3, "call", "a", "calls 'get' on b")
+        add_chapters(trace, 1, "last")
+
+    def faults_and_jobs(records):
+        return [record for record in records if record[1] in ("fault", "job")]
+
+    assert faults_and_jobs(small.with_retained()) == faults_and_jobs(whole.with_story())
+    assert small.digest() == whole.digest()
+
+
+def test_what_is_retained_is_bounded():
+    trace = RetainingTrace(keep=10)
+    add_chapters(trace, 100, "tick")
+    assert len(list(trace.with_retained())) == 30
+    assert trace.dropped_from_story == 590

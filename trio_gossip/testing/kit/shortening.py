@@ -1,0 +1,61 @@
+"""Which lines a failure's report shows of a story that is long even after folding.
+
+The end of the story leads up to the failure, but the cause is often an earlier fault, or a job that
+has moved. So those lines stay too, the faults before the jobs. Every other line is counted.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from itertools import groupby
+from typing import TYPE_CHECKING, Final
+
+from trio_gossip.testing.kit.folding import CHAPTER_ENDS, Line, shape_of, summary_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+LAST_LINES: Final = 120
+"""Number of lines at the end of a folded story that are shown whatever their kind."""
+
+JOB_LINES: Final = 300
+"""Maximum number of earlier starts and ends of jobs that are shown. The others are counted."""
+
+
+def shorten(lines: list[Line], limit: int) -> list[Line]:
+    """Return the faults, the jobs and the last lines, with a count in place of the others.
+
+    The result exceeds ``limit`` lines only if the lines of faults and processes need it.
+    """
+    earlier = lines[:-LAST_LINES]
+    kept = {index for index, line in enumerate(earlier) if line.kind in CHAPTER_ENDS}
+    # A count may follow each line that is kept, and one may come before the first.
+    room = (limit - LAST_LINES - 1) // 2
+    room_for_jobs = max(0, room - len(kept))
+    kept.update(_rank_job_lines(earlier)[: min(JOB_LINES, room_for_jobs)])
+
+    shown: list[Line] = []
+    for is_kept, indexes in groupby(range(len(earlier)), lambda index: index in kept):
+        run = [earlier[index] for index in indexes]
+        shown += run if is_kept else [leave_out(run)]
+    return shown + lines[-LAST_LINES:]
+
+
+def leave_out(lines: Iterable[Line]) -> Line:
+    """Return one line in place of consecutive lines."""
+    return summary_of([record for line in lines for record in line.records], "left out")
+
+
+def _rank_job_lines(lines: list[Line]) -> list[int]:
+    """Return the indexes of the jobs' lines: the latest of each shape, then the one before, etc.
+
+    The shapes take turns, so that a frequent job cannot crowd out a rare one.
+    """
+    seen: Counter[tuple[str, str, str]] = Counter()
+    turns: dict[int, int] = {}
+    for index in reversed(range(len(lines))):
+        if lines[index].kind == "job":
+            shape = shape_of(lines[index].records[0])
+            turns[index] = seen[shape]
+            seen[shape] += 1
+    return sorted(turns, key=lambda index: turns[index])
