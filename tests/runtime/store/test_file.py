@@ -111,7 +111,7 @@ def test_only_the_owner_can_read_the_file(path, exists):
 
 def test_a_commit_syncs_the_removal_of_the_journal_and_the_cache_of_the_disk(path):
     write(file := opened(path), "max", k=b"1")
-    with file._transaction(is_writing=True) as database:
+    with file.transaction(is_writing=True) as database:
         found = database.execute("SELECT * FROM pragma_synchronous, pragma_fullfsync").fetchall()
     assert found == [(3, 1)]
 

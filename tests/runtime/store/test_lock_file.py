@@ -40,7 +40,7 @@ write(opened(sys.argv[1]), "max", k=b"2")
 @pytest.mark.long
 def test_a_transaction_keeps_other_processes_out_after_its_process_has_read_the_files(path):
     (link := path.with_name("link.db")).symlink_to(path)
-    with opened(link)._transaction(is_writing=True):
+    with opened(link).transaction(is_writing=True):
         for each in path.parent.iterdir():
             each.read_bytes()
         assert "LockedError" in run_python(WRITE, str(path)).stderr

@@ -59,7 +59,7 @@ class JobCalls(ABC):
         runs: The current run of each job.
         schedules: The duty of each periodic job.
         threads: Runs plain functions.
-        save: Writes the records to the store, if there is one.
+        save: Writes the records to the store, if there is one. ``store/job_records.py`` sets it.
     """
 
     def __init__(self, host: Host, wall: Callable[[], float], *, has_tokens: bool) -> None:

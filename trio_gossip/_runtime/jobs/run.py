@@ -111,7 +111,10 @@ class RunState:
         is_substitute = job is not None and job.is_substitute
         self.may_defer = is_substitute and spec.is_singleton and not spec.is_sticky
         self.cancel_again: Callable[[], object] = lambda: None
-        """Repeats the cancellation on asyncio. Trio does that by itself."""
+        """Repeats the cancellation on asyncio. Trio does that by itself.
+
+        ``_api/blocking/backends.py`` sets it when it hands the function to an asyncio task.
+        """
         self.scope = trio.CancelScope()
         self.thread_scope = trio.CancelScope(shield=True)
         """Shields the wait for a thread; cancelled when the cluster stops, or after a timeout."""

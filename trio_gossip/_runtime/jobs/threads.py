@@ -57,7 +57,8 @@ class Threads:
     """The threads in which a member runs plain functions.
 
     Attributes:
-        waiting: Returns a block that lasts while a thread works. The test kit holds its clock then.
+        waiting: Returns a block that lasts while a thread works. The test kit sets it on each
+            member that it starts, to hold its clock then.
     """
 
     def __init__(self) -> None:

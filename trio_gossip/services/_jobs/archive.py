@@ -34,8 +34,9 @@ class Archive:
         is_offered: Returns whether any member has the job.
 
     Attributes:
-        on_change: Called with each record that has changed.
-        on_drop: Called with each record that is dropped.
+        on_change: Called with each record that has changed. The board adds a listener, and so does
+            ``_runtime/store/job_records.py`` if the member has a store.
+        on_drop: Called with each record that is dropped. ``Runners`` and the store each add one.
     """
 
     def __init__(self, is_offered: Callable[[bytes], bool]) -> None:

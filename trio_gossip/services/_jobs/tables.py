@@ -288,6 +288,11 @@ class Tables:
         self.fence = min(max(self.fence + 1, wall_us), TOKEN_MAX)
         return self.fence
 
+    @property
+    def next_version(self) -> int:
+        """Return the version that the next change of an entry or a record will get."""
+        return self.head + 1
+
     def write(self, name: bytes, row: Row) -> None:
         """Set an entry of the local table. A change of only the period waits for a message."""
         before = self.own.get(name, _NO_ENTRY).row
