@@ -115,8 +115,9 @@ AREAS = {
     ),
     "story": Area(
         "testing/kit/story.py testing/kit/folding.py testing/kit/assertions.py"
-        " testing/kit/trio_tasks.py",
+        " testing/kit/trio_tasks.py testing/kit/retention.py testing/kit/shortening.py",
         "testing/kit/test_story.py testing/kit/test_pausing.py testing/kit/test_on_trio.py"
-        " testing/test_failed_assertions.py runtime/jobs/test_functions.py",
+        " testing/test_failed_assertions.py runtime/jobs/test_functions.py"
+        " testing/kit/test_long_story.py",
     ),
 }
