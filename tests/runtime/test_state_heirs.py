@@ -120,7 +120,7 @@ async def test_a_peer_that_is_gone_after_the_handover_keeps_nothing(has_succeede
 
 async def test_a_member_with_a_store_of_its_own_does_not_warn(caplog):
     leaver = Leaver(LEAVES)
-    leaver.member.state.catch_up.is_stored = True
+    leaver.member.state.catch_up.on_store_health_changed(is_stored=True)
     await leaver.writes.flush()
     assert not warnings(caplog)
 

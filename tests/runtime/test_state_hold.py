@@ -54,11 +54,11 @@ async def test_a_change_of_contact_costs_readiness_only_if_there_are_writes_to_f
 
 async def test_a_member_is_never_ready_between_reading_its_store_and_fetching_the_state():
     driver = Driver()
-    driver.catch_up.unread = "me"
+    driver.catch_up.on_store_unreadable()
     driver.hold.missed_writes()
     seen = []
     driver.readiness.listeners.append(lambda: seen.append(driver.readiness.is_ready))
-    driver.catch_up.store_read()
+    driver.catch_up.on_store_read()
     driver.turn()
     assert set(seen) == {False}
 
@@ -70,6 +70,6 @@ async def test_a_peers_unread_store_holds_a_member_back_only_soon_after_its_star
     driver = Driver()
     driver.member.world.now += seconds
     driver.turn()
-    driver.catch_up.told("b", PeerStatus(phase=CatchUpPhase.FETCHING, is_unread=True))
+    driver.catch_up.on_status_received("b", PeerStatus(phase=CatchUpPhase.FETCHING, is_unread=True))
     driver.turn()
     assert driver.readiness.is_ready is is_ready

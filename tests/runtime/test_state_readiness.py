@@ -10,6 +10,7 @@ from tests.tiers import first_quick
 from trio_gossip import JoinError
 from trio_gossip.services._state import catch_up, service
 from trio_gossip.services._state.status import PeerStatus, encode_status, parse_status_untrusted
+from trio_gossip.services._state.wait import PATIENCE_SECONDS, WAIT_SECONDS_MAX
 
 
 def offer_migration(nursery, member, runs):
@@ -42,7 +43,7 @@ async def test_a_slow_transfer_holds_readiness_back_for_as_long_as_it_takes(goss
             assert not new.is_ready
             assert "fetching the cluster's state" in new._driver.readiness.cause
             await new.wait_ready()
-            assert gossip_network.now - began > catch_up.PATIENCE_SECONDS
+            assert gossip_network.now - began > PATIENCE_SECONDS
             assert len(new.shared.items()) == 1000
 
 
@@ -172,7 +173,7 @@ async def test_the_state_comes_from_another_member_if_the_seed_stops(
         nursery.start_soon(new.join, [seed.local.address])
         await anext(new.shared.changes())
         await gossip_network.crash(seed) if fault == "crash" else gossip_network.pause(seed)
-        with trio.fail_after(catch_up.PATIENCE_SECONDS):
+        with trio.fail_after(PATIENCE_SECONDS):
             await new.wait_ready()
         assert len(new.shared.items()) == 8
 
@@ -190,7 +191,7 @@ async def test_a_member_whose_only_peer_dies_during_the_transfer_becomes_ready(g
         nursery.start_soon(new.join, [seed.local.address])
         await anext(new.shared.changes())
         await gossip_network.crash(seed)
-        with trio.fail_after(catch_up.PATIENCE_SECONDS + 2):
+        with trio.fail_after(PATIENCE_SECONDS + 2):
             await new.wait_ready()
 
 
@@ -221,7 +222,7 @@ async def test_a_peer_that_never_finishes_fetching_is_not_waited_for_for_ever(
         monkeypatch.setattr(a._driver.state, "state", lambda: status)
         async with gossip_network.cluster("new", join="a") as new:
             assert not new.is_ready
-            with trio.fail_after(catch_up.WAIT_SECONDS_MAX + 2):
+            with trio.fail_after(WAIT_SECONDS_MAX + 2):
                 await new.wait_ready()
 
 

@@ -174,7 +174,7 @@ class NameWatch:
             text,
             max(0.0, self._stale_until - trio.current_time()),
         )
-        self._driver.state.catch_up.found_nobody()  # or the joins of neighbours would wait too
+        self._driver.state.catch_up.on_no_seed_found()  # or the joins of neighbours would wait too
         tried = seed.targets
 
         async def attempt() -> None:

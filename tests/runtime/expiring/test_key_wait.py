@@ -7,7 +7,7 @@ from tests.runtime.expiring.scripted_peers import OLDER, Holder, peer
 from trio_gossip import MemberUpdated
 from trio_gossip._runtime.readiness import Hold
 from trio_gossip.services._expiring.channels import MemberReport
-from trio_gossip.services._state.catch_up import PATIENCE_SECONDS
+from trio_gossip.services._state.wait import PATIENCE_SECONDS
 
 QUORUM = ["10.0.0.1"]
 

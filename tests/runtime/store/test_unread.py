@@ -7,7 +7,8 @@ import trio
 
 from tests.runtime.state_holds import as_older_build, watch_holds
 from tests.runtime.stopping import stop
-from trio_gossip.services._state.catch_up import WAIT_SECONDS_MAX, YOUNG_SECONDS
+from trio_gossip.services._state.catch_up import YOUNG_SECONDS
+from trio_gossip.services._state.wait import WAIT_SECONDS_MAX
 
 STORE = "gossip.db"
 LONG = WAIT_SECONDS_MAX + 15

@@ -6,17 +6,10 @@ import attrs
 import pytest
 
 from tests.services.state.scripted import OWN_LIFE, ScriptedHost
-from trio_gossip.services._state.catch_up import (
-    INTRODUCTION_SECONDS,
-    PATIENCE_SECONDS,
-    STALL_SECONDS,
-    WAIT_SECONDS_MAX,
-    YOUNG_SECONDS,
-    CatchUp,
-    Lack,
-)
+from trio_gossip.services._state.catch_up import INTRODUCTION_SECONDS, YOUNG_SECONDS, CatchUp, Lack
 from trio_gossip.services._state.records import Scope
 from trio_gossip.services._state.status import CatchUpPhase, PeerStatus, encode_status
+from trio_gossip.services._state.wait import PATIENCE_SECONDS, STALL_SECONDS, WAIT_SECONDS_MAX
 from trio_gossip.services._state.wire import parse_update_untrusted
 
 SAME = PeerStatus(phase=CatchUpPhase.SETTLED)
@@ -58,7 +51,7 @@ class Member(ScriptedHost):
         self.planes = [Plane(), Plane()]
         self.has_history = False
         self.catch_up = CatchUp(self, self.planes, self, lambda: None)
-        self.catch_up.started_at = self.now
+        self.catch_up.on_started(self.now)
 
     def is_blank(self):
         return not self.has_history
@@ -77,15 +70,15 @@ class Member(ScriptedHost):
 
     def write(self):
         self.planes[Scope.SHARED].is_empty = False
-        self.catch_up.notice_records()
+        self.catch_up.on_records_changed()
 
     def meet(self, name, **how):
         self.add(name, **how)
-        self.catch_up.counted(name, True)
+        self.catch_up.on_peer_appeared(name)
 
     def lose(self, name):
         self.remove(name)
-        self.catch_up.counted(name, False)
+        self.catch_up.on_member_gone(name)
 
     def answer(self, peer, status):
         self.respond(peer, encode_status(status))
@@ -109,14 +102,14 @@ class Member(ScriptedHost):
 def doubting(*peers):
     """Return a member whose doubt the first of its peers has caused."""
     member = Member(*peers)
-    member.catch_up.doubt(peers[0])
+    member.catch_up._doubt(peers[0])
     return member
 
 
 def wanting_old_state(*peers):
     """Return a member that has heard of older state from the first of its peers."""
     member = Member(*peers)
-    member.catch_up.joined(peers[0], NEWS_OF_OLD_STATE)
+    member.catch_up.on_seed_responded(peers[0], NEWS_OF_OLD_STATE)
     return member
 
 
@@ -132,7 +125,7 @@ def joined_through(peer):
     """Return a member that has joined its first peer, and found the same records."""
     member = Member()
     member.meet(peer)
-    member.catch_up.joined(peer, SAME)
+    member.catch_up.on_seed_responded(peer, SAME)
     assert not member.is_behind
     return member
 
@@ -142,11 +135,11 @@ def joined_through(peer):
 
 def test_a_member_with_an_unread_store_reports_no_age_for_which_peers_would_wait():
     member = Member()
-    member.catch_up.unread = "me"
+    member.catch_up.on_store_unreadable()
     member.write()
     member.run(30)
     assert member.catch_up.status().age is None
-    member.catch_up.store_read()
+    member.catch_up.on_store_read()
     assert member.catch_up.status().age == 30
 
 
@@ -155,7 +148,7 @@ def test_a_member_with_an_unread_store_reports_no_age_for_which_peers_would_wait
 )
 def test_a_member_reports_the_older_state_that_it_waits_for(unread, phase):
     member = wanting_old_state("a")
-    member.catch_up.unread = unread
+    member.catch_up._unread = unread
     status = member.catch_up.status()
     assert (status.phase, status.age) == (phase, OLD_STATE.age)
 
@@ -166,29 +159,29 @@ def test_a_mere_doubt_does_not_make_peers_wait():
 
 def test_a_member_stops_passing_for_a_newcomer_at_the_first_response_of_a_seed():
     member = Member("a")
-    member.catch_up.is_joining = True
+    member.catch_up.on_readiness_changed(is_joining=True, is_leaving=False)
     assert member.catch_up.status().phase is CatchUpPhase.JOINING
-    member.catch_up.joined("a", SAME)
+    member.catch_up.on_seed_responded("a", SAME)
     assert member.catch_up.status().phase is CatchUpPhase.SETTLED
 
 
 def test_a_newcomer_with_an_unread_store_does_not_cost_a_running_member_its_readiness():
     newcomer = Member()
-    newcomer.catch_up.is_joining = True
-    newcomer.catch_up.unread = "me"
+    newcomer.catch_up.on_readiness_changed(is_joining=True, is_leaving=False)
+    newcomer.catch_up.on_store_unreadable()
     running = Member()
     running.has_history = True
     running.meet("new")
-    running.catch_up.visited("new", newcomer.catch_up.status())
+    running.catch_up.on_peer_visited("new", newcomer.catch_up.status())
     assert not running.is_behind
 
 
 def test_the_state_does_not_pass_for_complete_while_a_store_may_add_to_it():
     catch_up = Member().catch_up
-    catch_up.unread = "me"
+    catch_up.on_store_unreadable()
     assert catch_up.status().phase is CatchUpPhase.FETCHING
-    catch_up.store_read()
-    catch_up.is_passing_on = lambda: True
+    catch_up.on_store_read()
+    catch_up.on_store_opened(lambda: True)
     assert catch_up.status().phase is CatchUpPhase.FETCHING
 
 
@@ -198,14 +191,14 @@ def test_the_state_does_not_pass_for_complete_while_a_store_may_add_to_it():
 @pytest.mark.parametrize(("peers", "is_behind"), [("", False), ("ab", True)])
 def test_a_member_that_becomes_active_is_behind_if_it_has_peers_to_ask(peers, is_behind):
     member = Member(*peers)
-    member.catch_up.counted("me", True)
+    member.catch_up.on_self_active()
     assert member.is_behind is is_behind
 
 
 @pytest.mark.parametrize("holds_lease", [True, False])
 def test_a_member_that_outlived_its_peers_stays_ready_only_if_it_kept_its_lease(holds_lease):
     member = joined_through("a")
-    member.catch_up.holds_lease = lambda: holds_lease
+    member.catch_up.on_started(member.now, lambda: holds_lease)
     member.lose("a")
     member.meet("b")
     assert member.is_behind is not holds_lease
@@ -213,7 +206,7 @@ def test_a_member_that_outlived_its_peers_stays_ready_only_if_it_kept_its_lease(
 
 def test_a_lease_does_not_excuse_a_member_from_asking_its_very_first_peer():
     member = Member()
-    member.catch_up.holds_lease = lambda: True
+    member.catch_up.on_started(member.now, lambda: True)
     member.meet("a")
     assert member.is_behind
 
@@ -246,7 +239,7 @@ def test_a_visitors_older_state_is_awaited_only_if_the_visit_is_a_join(phase, se
     member = joined_through("a")
     member.meet("b")
     member.run(seconds)
-    member.catch_up.visited("b", attrs.evolve(OLD_STATE, phase=phase))
+    member.catch_up.on_peer_visited("b", attrs.evolve(OLD_STATE, phase=phase))
     assert member.is_behind is is_behind
 
 
@@ -259,23 +252,23 @@ def test_a_visitor_ends_the_wait_unless_another_peer_has_been_asked(visitor, has
     member.meet("a")
     member.meet("b")
     if has_asked:
-        member.catch_up.doubt("a")
+        member.catch_up._doubt("a")
         member.run(POLL)
-    member.catch_up.visited(visitor, SAME)
+    member.catch_up.on_peer_visited(visitor, SAME)
     assert member.is_behind is is_behind
 
 
 @pytest.mark.parametrize(("newcomer", "is_behind"), [("a", False), ("b", True)])
 def test_a_newcomer_dispels_only_the_doubt_that_it_has_caused(newcomer, is_behind):
     member = doubting("a", "b")
-    member.catch_up.visited(newcomer, NEWCOMER)
+    member.catch_up.on_peer_visited(newcomer, NEWCOMER)
     assert member.is_behind is is_behind
 
 
 @pytest.mark.parametrize("waiting", [wanting_old_state, fetching])
 def test_a_newcomer_does_not_end_the_wait_for_state_that_is_known_to_exist(waiting):
     member = waiting("a")
-    member.catch_up.visited("a", NEWCOMER)
+    member.catch_up.on_peer_visited("a", NEWCOMER)
     assert member.is_behind
 
 
@@ -291,7 +284,7 @@ def test_a_newcomer_does_not_end_the_wait_for_state_that_is_known_to_exist(waiti
 def test_the_keys_count_as_stored_only_if_a_peer_leaves_with_the_same_in_a_file(change, is_kept):
     catch_up = Member("a").catch_up
     leaving = attrs.evolve(SAME, is_leaving=True, is_stored=True)
-    catch_up.told("a", attrs.evolve(leaving, **change))
+    catch_up.on_status_received("a", attrs.evolve(leaving, **change))
     assert catch_up.is_in_peer_store is is_kept
 
 
@@ -299,25 +292,25 @@ def test_the_keys_count_as_stored_only_if_a_peer_leaves_with_the_same_in_a_file(
 def test_news_of_older_state_costs_readiness_only_along_a_join(peer, is_behind):
     member = joined_through("seed")
     member.meet("other")
-    member.catch_up.told(peer, NEWS_OF_OLD_STATE)
+    member.catch_up.on_status_received(peer, NEWS_OF_OLD_STATE)
     assert member.is_behind is is_behind
 
 
 def test_older_state_is_fetched_from_any_peer_that_says_that_it_has_it():
     member = wanting_old_state("a", "b")
-    member.catch_up.told("b", OLD_STATE)
+    member.catch_up.on_status_received("b", OLD_STATE)
     assert member.sources == {"b"}
 
 
 def test_an_unasked_peer_with_the_same_records_does_not_dispel_a_doubt():
     member = doubting("a", "b")
-    member.catch_up.told("b", SAME)
+    member.catch_up.on_status_received("b", SAME)
     assert member.is_behind
 
 
 def test_a_member_that_has_the_older_state_already_inherits_its_age_and_stays_ready():
     member = joined_through("a")
-    member.catch_up.told("a", attrs.evolve(SAME, age=600.0))
+    member.catch_up.on_status_received("a", attrs.evolve(SAME, age=600.0))
     assert not member.is_behind
     assert member.catch_up.status().age == 600
     assert not member.sent
@@ -325,20 +318,20 @@ def test_a_member_that_has_the_older_state_already_inherits_its_age_and_stays_re
 
 def test_equal_records_prove_nothing_while_the_peer_itself_lacks_the_older_state():
     member = joined_through("a")
-    member.catch_up.told("a", attrs.evolve(NEWS_OF_OLD_STATE, digest=SAME.digest))
+    member.catch_up.on_status_received("a", attrs.evolve(NEWS_OF_OLD_STATE, digest=SAME.digest))
     assert member.is_behind
 
 
 def test_a_joining_peer_whose_file_has_the_same_records_costs_no_readiness():
     member = Member("a")
-    member.catch_up.visited("a", attrs.evolve(SAME, phase=CatchUpPhase.JOINING, age=600.0))
+    member.catch_up.on_peer_visited("a", attrs.evolve(SAME, phase=CatchUpPhase.JOINING, age=600.0))
     assert not member.is_behind
 
 
 def test_fellows_are_told_when_the_older_state_is_missed_and_when_it_has_arrived():
     member = joined_through("fellow")
     member.meet("a")
-    member.catch_up.joined("a", OLD_STATE)
+    member.catch_up.on_seed_responded("a", OLD_STATE)
     member.end_transfer("a")
     told = [(peer, parse_update_untrusted(payload).phase) for peer, payload in member.sent]
     assert told == [("fellow", CatchUpPhase.BEHIND), ("fellow", CatchUpPhase.SETTLED)]
@@ -347,7 +340,7 @@ def test_fellows_are_told_when_the_older_state_is_missed_and_when_it_has_arrived
 def test_the_end_of_a_mere_doubt_costs_no_message():
     member = joined_through("fellow")
     member.meet("a")
-    member.catch_up.doubt("a")
+    member.catch_up._doubt("a")
     member.run(POLL, a=SAME)
     assert not member.is_behind
     assert not member.sent
@@ -369,23 +362,23 @@ def test_only_a_new_member_without_data_waits_for_a_peers_unread_store(
     seconds, is_joining, has_history, lack
 ):
     member = Member("a")
-    member.catch_up.is_joining = is_joining
+    member.catch_up.on_readiness_changed(is_joining=is_joining, is_leaving=False)
     member.has_history = has_history
     member.run(seconds)
-    member.catch_up.told("a", UNREAD)
+    member.catch_up.on_status_received("a", UNREAD)
     assert member.catch_up.lack is lack
 
 
 def test_no_member_waits_for_the_store_of_a_peer_whose_departure_it_would_miss():
     member = Member("a")
-    member.catch_up.told("stranger", UNREAD)
+    member.catch_up.on_status_received("stranger", UNREAD)
     assert member.catch_up.lack is Lack.NOTHING
 
 
 def test_neither_a_peers_store_nor_a_leave_replaces_the_wait_for_the_own_store():
     member = Member("a")
-    member.catch_up.unread = "me"
-    member.catch_up.told("a", UNREAD)
+    member.catch_up.on_store_unreadable()
+    member.catch_up.on_status_received("a", UNREAD)
     member.lose("me")
     assert member.catch_up.lack is Lack.OWN_STORE
 
@@ -393,14 +386,14 @@ def test_neither_a_peers_store_nor_a_leave_replaces_the_wait_for_the_own_store()
 @pytest.mark.parametrize(("gone", "unread"), [("a", None), ("me", None), ("b", "a")])
 def test_the_wait_for_a_peers_store_lasts_while_both_members_are_active(gone, unread):
     member = Member("a", "b")
-    member.catch_up.told("a", UNREAD)
+    member.catch_up.on_status_received("a", UNREAD)
     member.lose(gone)
-    assert member.catch_up.unread == unread
+    assert member.catch_up._unread == unread
 
 
 def test_the_wait_for_a_peers_store_has_no_time_limit_and_is_reported_if_it_is_long():
     member = Member("a")
-    member.catch_up.told("a", UNREAD)
+    member.catch_up.on_status_received("a", UNREAD)
     member.run(PATIENCE_SECONDS - 1)
     assert not member.remarks
     member.run(WAIT_SECONDS_MAX)
@@ -410,7 +403,7 @@ def test_the_wait_for_a_peers_store_has_no_time_limit_and_is_reported_if_it_is_l
 
 def test_a_member_does_not_report_its_own_unread_store_as_a_peers():
     member = doubting("a")
-    member.catch_up.unread = "me"
+    member.catch_up.on_store_unreadable()
     member.run(2 * PATIENCE_SECONDS)
     assert not member.remarks
 
@@ -418,7 +411,7 @@ def test_a_member_does_not_report_its_own_unread_store_as_a_peers():
 @pytest.mark.parametrize(("has_history", "lack"), [(False, Lack.OWN_STORE), (True, Lack.NOTHING)])
 def test_only_state_from_before_the_start_replaces_an_unread_store(has_history, lack):
     member = fetching("a")
-    member.catch_up.unread = "me"
+    member.catch_up.on_store_unreadable()
     member.has_history = has_history
     member.end_transfer("a")
     assert member.catch_up.lack is lack
@@ -426,9 +419,9 @@ def test_only_state_from_before_the_start_replaces_an_unread_store(has_history, 
 
 def test_a_newcomer_never_replaces_an_unread_store():
     member = doubting("a")
-    member.catch_up.unread = "me"
+    member.catch_up.on_store_unreadable()
     member.has_history = True
-    member.catch_up.visited("a", NEWCOMER)
+    member.catch_up.on_peer_visited("a", NEWCOMER)
     assert member.catch_up.lack is Lack.OWN_STORE
 
 
@@ -440,15 +433,15 @@ def test_a_newcomer_never_replaces_an_unread_store():
 )
 def test_only_witnesses_are_fetched_from_unless_a_store_is_unread(peer, unread, sources):
     member = Member("a", "b")
-    member.catch_up.unread = unread
-    member.catch_up.doubt(witnesses=["a"])
-    member.catch_up.joined(peer, DIFFERENT)
+    member.catch_up._unread = unread
+    member.catch_up._doubt(witnesses=["a"])
+    member.catch_up.on_seed_responded(peer, DIFFERENT)
     assert member.sources == sources
 
 
 def test_a_member_is_ready_once_it_has_asked_each_witness():
     member = Member(*"abcdefgh")
-    member.catch_up.doubt("a", witnesses=["g", "h"])
+    member.catch_up._doubt("a", witnesses=["g", "h"])
     member.run(POLL, g=SAME, h=SAME)
     assert not member.is_behind
     assert member.counters["state_status_asked"] == 2
@@ -480,7 +473,7 @@ def test_a_peer_that_is_behind_itself_neither_ends_the_wait_nor_is_fetched_from(
 )
 def test_an_older_build_is_fetched_from_unless_it_cannot_have_the_state(waiting, status, sources):
     member = waiting("a", "b")
-    member.catch_up.joined("b", status)
+    member.catch_up.on_seed_responded("b", status)
     assert member.sources == sources
 
 
@@ -505,7 +498,7 @@ def test_a_comparison_that_is_already_running_is_awaited_and_not_repeated():
 def test_the_state_is_transferred_twice_only_if_the_first_transfer_stalls(seconds, sources):
     member = fetching("a", "b")
     member.run(seconds)
-    member.catch_up.joined("b", DIFFERENT)
+    member.catch_up.on_seed_responded("b", DIFFERENT)
     assert member.sources == sources
 
 
@@ -519,8 +512,8 @@ def test_a_member_stays_behind_until_both_scopes_have_arrived():
 
 def test_a_transfer_from_an_earlier_wait_does_not_end_the_next():
     member = fetching("a", "b")
-    member.catch_up.joined("b", SAME)
-    member.catch_up.doubt("b")
+    member.catch_up.on_seed_responded("b", SAME)
+    member.catch_up._doubt("b")
     member.end_transfer("a")
     assert member.is_behind
 
@@ -528,8 +521,8 @@ def test_a_transfer_from_an_earlier_wait_does_not_end_the_next():
 def test_a_response_from_an_earlier_wait_does_not_end_the_next():
     member = doubting("a", "b")
     member.run(POLL)
-    member.catch_up.joined("b", SAME)
-    member.catch_up.doubt("b")
+    member.catch_up.on_seed_responded("b", SAME)
+    member.catch_up._doubt("b")
     member.answer("a", SAME)
     assert member.is_behind
 
@@ -554,7 +547,7 @@ def test_another_peer_is_asked_after_a_transfer_without_any_response():
 
 def test_a_failed_transfer_does_not_displace_the_peer_that_caused_a_later_doubt():
     member = fetching("a", "b")
-    member.catch_up.doubt("b")
+    member.catch_up._doubt("b")
     member.meet("c")
     member.end_transfer("a", has_succeeded=False)
     member.run(POLL)
@@ -567,7 +560,7 @@ def test_a_failed_transfer_does_not_displace_the_peer_that_caused_a_later_doubt(
 )
 def test_only_a_mere_doubt_keeps_a_member_asking_the_same_peer(waiting, unread, asked):
     member = waiting("a")
-    member.catch_up.unread = unread
+    member.catch_up._unread = unread
     member.meet("b")
     member.run(POLL)
     member.answer("a", FETCHING)

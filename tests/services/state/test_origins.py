@@ -269,7 +269,7 @@ def test_the_warning_names_a_peers_file_only_if_that_has_missed_deletions(path, 
 )
 def test_a_fetch_withholds_only_the_origin_of_a_new_store(records, told):
     member = with_file("b", records=records)
-    member.state.catch_up.doubt("b")
+    member.state.catch_up._doubt("b")
     member.hear(KEY)
     member.plane.fetch("b", ignore_result)
     lineage, _ = split_lineage_untrusted(member.world.letters[0].payload)

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 from trio_gossip._runtime.readiness import Hold
 from trio_gossip.engine.outputs import Remark
-from trio_gossip.services._state.catch_up import PATIENCE_SECONDS
 from trio_gossip.services._state.lineage import list_keys
+from trio_gossip.services._state.wait import PATIENCE_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
@@ -38,11 +37,11 @@ class StateHold(Feature):
     def update(self) -> None:
         """Set or clear the hold. The driver calls this after each turn."""
         catch_up = self._state.catch_up
-        if catch_up.started_at == math.inf:  # this is the first turn
-            catch_up.started_at = self._host.engine.time
-            self._state.lineage.since = catch_up.started_at
-            if self._host.config.quorum:
-                catch_up.holds_lease = self._readiness.has_lease
+        if not catch_up.has_started:  # this is the first turn
+            now = self._host.engine.time
+            holds_lease = self._readiness.has_lease if self._host.config.quorum else None
+            catch_up.on_started(now, holds_lease)
+            self._state.lineage.since = now
         lack = catch_up.lack
         if lack is self._lack:
             return
@@ -57,8 +56,9 @@ class StateHold(Feature):
                 self._readiness.set(hold, None)
 
     def _readiness_changed(self) -> None:
-        self._state.catch_up.is_joining = Hold.JOINING in self._readiness
-        self._state.catch_up.is_leaving = Hold.LEAVING in self._readiness
+        self._state.catch_up.on_readiness_changed(
+            is_joining=Hold.JOINING in self._readiness, is_leaving=Hold.LEAVING in self._readiness
+        )
 
     def contact_changed(self) -> None:
         """Fetch what was written while this member was isolated."""

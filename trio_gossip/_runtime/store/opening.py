@@ -49,14 +49,14 @@ async def open_store(
     shared = SharedKeys(host, state, keeper)
     add_job_records(host, jobs, keeper)
     add_expiring_keys(expiring.mesh, keeper)
-    state.catch_up.is_passing_on = expiring.mesh.is_passing_on
+    state.catch_up.on_store_opened(expiring.mesh.is_passing_on)
     draining.add_output("unsaved changes", keeper.count, keeper.flush)
     try:
         if await keeper.load():
             shared.loaded()
         else:
             shared.postponed()
-            state.catch_up.unread = host.config.name
+            state.catch_up.on_store_unreadable()
         yield keeper
     finally:
         await keeper.close()

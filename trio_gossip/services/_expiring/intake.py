@@ -6,7 +6,7 @@ import math
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip.services._expiring.channels import ComparisonPhase, MemberReport
-from trio_gossip.services._state.catch_up import STALL_SECONDS
+from trio_gossip.services._state.wait import STALL_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
