@@ -31,7 +31,7 @@ def test_the_repr_of_a_key_shows_the_end_of_its_json(kind):
 
 def test_the_example_of_the_manual_can_be_read():
     page = (Path(__file__).parents[2] / "docs" / "internals/wire_services.md").read_text("utf-8")
-    value, digits = re.search(r"value +(\{.*)\n +array .*\n +bytes +(.*)", page).groups()
+    value, digits = re.search(r"value +(\{.*)\narray .*\nbytes +(.*)", page).groups()
     bits = "".join(f"{byte:08b}" for byte in bytes.fromhex(digits))
     payload = value + bits.replace("0", " ").replace("1", "\t")
     assert split_marks(payload.encode()) == (value.encode(), {"percent": 1}, False)
