@@ -108,8 +108,7 @@ async def test_a_call_by_name_uses_up_the_turn_of_its_member(host, client, autoj
 async def test_a_first_attempt_that_was_made_elsewhere_is_not_repeated(client, autojump_clock):
     script = Script(b=[b"b"], c=[b"c"])
     call = balancer(client, script)
-    call.resume_after("c", refused("leaving"))
-    assert await call.ask_now() == b"b"
+    assert await call.resume_after("c", refused("leaving"), wait=False) == b"b"
     assert client.is_unready("c")
 
 

@@ -69,9 +69,8 @@ async def test_an_unreachable_owner_is_redialled_at_a_pace_and_not_for_ever(
 
 async def test_a_first_attempt_that_may_have_run_elsewhere_is_not_repeated(nursery, autojump_clock):
     call = router(nursery, Script(b=[b"again"]))
-    call.resume_after("b", unreachable(may_have_begun=True))
     with pytest.raises(PeerUnreachableError):
-        await call.ask()
+        await call.resume_after("b", unreachable(may_have_begun=True))
 
 
 async def test_a_draining_owner_sends_its_own_calls_where_the_others_do(nursery, autojump_clock):
