@@ -56,6 +56,7 @@ class Pauser:
         self._member_time = member_time
         self._member_time_seen = 0
         self._cancel_timer: Callable[[], None] = lambda: None
+        """Cancels the timer of the next check. ``check`` sets it."""
         self._checked_at = monotonic()
         self._used_at_check = unpatched_time.thread_time()
         """The CPU time of the loop's thread at the last check."""

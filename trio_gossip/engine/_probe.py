@@ -274,7 +274,10 @@ class ProbeTable:
         self._acked_late: LRUDict[int, TimedAck] = LRUDict()
         """The first ack of each such probe. The acks of its repeated pings have the same number."""
         self.on_timed_ack: Callable[[TimedAck], None] = lambda _: None
-        """Called with each direct ack of a timed probe, after the probe has handled it."""
+        """Called with each direct ack of a timed probe, after the probe has handled it.
+
+        ``Components`` sets it.
+        """
 
     def __len__(self) -> int:
         """Return the number of sequence numbers that await an ack."""

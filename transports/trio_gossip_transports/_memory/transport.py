@@ -208,11 +208,9 @@ class MemoryTransport(Transport[MemoryStatistics]):
             raise trio.ClosedResourceError("the transport is closed")
 
     def _connect(self, peer: Endpoint, there: Path, back: Path, target: str) -> MemoryStream:
-        ours, theirs = stream_pair(there, back)
+        ours, theirs = stream_pair(there, back, self._endpoint.forget_stream, peer.forget_stream)
         for owner, stream in ((self._endpoint, ours), (peer, theirs)):
             owner.streams[stream] = None
-            # ``stream_pair`` knows nothing of endpoints, so each end learns of its owner here.
-            stream.on_close = owner.forget_stream
         port = EPHEMERAL_PORTS[next(self._ports) % len(EPHEMERAL_PORTS)]
         peer.backlog.append((theirs, self._fabric.source(self.local_address.host, port, target)))
         peer.changed.notify()

@@ -59,6 +59,7 @@ class SocketLocator:
     def __init__(self, transport: Transport[Any], source: SocketAddress | None) -> None:
         self.respond: Callable[[bytes, str], bytes | None] | None = None
         self.get_labels: Callable[[], Labels] = lambda: (b"", b"")
+        """Returns the labels in use. ``EncryptedTransport`` sets it."""
         self.is_read = True
         self.test_run = find_test_run()
         self._transport = transport

@@ -192,6 +192,10 @@ class SocketTransport(Transport[SocketStatistics]):
         self._streams_opened = 0
         self._receive_errors: Counter[str] = Counter()
         self._on_resolved: Callable[[str, list[Address]], None] = lambda _, __: None
+        """Called with each host that has been looked up, and its addresses.
+
+        ``listen`` in ``trio_gossip._bootstrap.ports`` sets it.
+        """
 
     def _use(self, udp: socket.socket, tcp: socket.socket) -> None:
         close_in_children(udp, tcp)

@@ -81,7 +81,8 @@ class Mesh(Feature):
         progress: Woken when a connection has made progress, or has ended.
         incapable: The active peers that cannot hold the maps, while these are in use.
         has_warned_alone: Whether a flush has warned of having no peer, since the last one joined.
-        is_stored: Returns whether a working store keeps the maps.
+        is_stored: Returns whether a working store keeps the maps. The store's ``add_expiring_keys``
+            sets it.
         save: Saves the changes so far and returns whether that worked; None without a store.
     """
 

@@ -97,8 +97,10 @@ class Replica:
         size: The bytes of all rows.
         shortage: Whether rows are missing for lack of room. The caller of a merge records that.
         writes: The number of local writes so far.
-        kept: Called with the slot and row of each record that has to be saved.
+        kept: Called with the slot and row of each record that has to be saved. The store's
+            ``add_expiring_keys`` sets it.
         dropped: Called with the slot and row of each record that is dropped without a replacement.
+            The store's ``add_expiring_keys`` sets it.
     """
 
     def __init__(

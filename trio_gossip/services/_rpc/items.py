@@ -196,6 +196,7 @@ class Inlet(_End):
         self._has_delivered = False
         """Whether the reader has got items with its last report, or since."""
         self._report: Callable[[int], None] = lambda _: None
+        """Tells the sender of the reader's progress. ``receive_data`` sets it."""
         self._partial = bytearray()
         """The bytes that have been taken, but do not make up a whole item yet."""
         self._error: Exception | None = None

@@ -84,7 +84,8 @@ class Reader(TopicChannel):
         confirmed: The stamp up to which the reader has confirmed that it has all its messages.
         unconfirmed_bytes: The bytes of messages queued since the reader last confirmed them all.
         pings: The pings by which flushes check that the reader is running.
-        tcp_status: Returns the state of the TCP connection, or None if it is unknown.
+        tcp_status: Returns the state of the TCP connection, or None if it is unknown. ``Hub.serve``
+            sets it.
     """
 
     def __init__(self, publisher: Publisher, name: str, life: int, budget: TokenBucket) -> None:
@@ -258,7 +259,8 @@ class Publisher:
         is_idle: Whether the readers were told that they will be notified before the next message.
             If the process ends instead, they have missed nothing.
         wanted: The stamp that the readers are asked to confirm.
-        on_progress: Called with a reader's name when it has sent an acknowledgement.
+        on_progress: Called with a reader's name when it has sent an acknowledgement. ``TopicFlush``
+            sets it.
     """
 
     def __init__(

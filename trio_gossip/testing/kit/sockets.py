@@ -66,6 +66,7 @@ class HostWire(Wire):
             routes.bound[self.inner.local_address] = bound
         self.respond: Callable[[bytes, str], bytes | None] | None = None
         self.get_labels: Callable[[], Labels] = lambda: (b"", b"")
+        """Returns the labels in use. ``EncryptedTransport`` sets it."""
         self.is_read = True
         self.test_run = b""
 

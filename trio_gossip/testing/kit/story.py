@@ -74,7 +74,8 @@ class Story:
     Attributes:
         narrators: The narrator of each running process, by its member's name.
         last_runners: The member that last started each job, by the job's key and tag.
-        clock: Returns the virtual time to a thread, which cannot ask trio for it.
+        clock: Returns the virtual time to a thread, which cannot ask trio for it. ``MemberNetwork``
+            sets it once trio runs.
     """
 
     def __init__(self, trace: Trace) -> None:

@@ -129,7 +129,9 @@ class Links:
         injected: The number of times that each kind of fault actually affected traffic.
     """
 
-    def __init__(self, rng: random.Random, faults: LinkFaults) -> None:
+    def __init__(
+        self, rng: random.Random, faults: LinkFaults, changed: Callable[[], None] = lambda: None
+    ) -> None:
         self._rng = rng
         self.faults = faults
         self.injected: Counter[str] = Counter()
@@ -138,7 +140,7 @@ class Links:
         self._clogs: dict[tuple[str, str], float] = {}
         self._bursts: set[tuple[str, str]] = set()
         self._plain = faults.is_plain
-        self.changed: Callable[[], None] = lambda: None
+        self.changed = changed
         """Callback invoked after every change to the links."""
 
     # -- fault injection ----------------------------------------------------------------

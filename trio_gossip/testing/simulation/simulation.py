@@ -97,7 +97,9 @@ class Simulation:
         self.processes: dict[str, Process] = {}
         self.graves: list[Process] = []
         self.schedule = EventQueue()
-        self.links = Links(random.Random(f"{seed} links"), LinkFaults(**faults))
+        self.links = Links(
+            random.Random(f"{seed} links"), LinkFaults(**faults), self._links_changed
+        )
         self.excuses = Excuses(self.schedule)
         self.befallen = FaultLog(self.schedule)
         self.hooks = Hooks()
@@ -110,10 +112,14 @@ class Simulation:
         self.sealing = sealing
         kind = Runtime if sealing is None else SealedRuntime
         self._runtime = kind(
-            self.schedule, self.links, self.hooks, self.trace, self._codec, seed=seed
+            self.schedule,
+            self.links,
+            self.hooks,
+            self.trace,
+            self._codec,
+            seed=seed,
+            left=self._has_left,
         )
-        self._runtime.left = self._has_left
-        self.links.changed = self._links_changed
         self._links_changed()
         self._rng = random.Random(f"{seed} engines")
         self._starts: Counter[str] = Counter()
