@@ -33,9 +33,9 @@ from trio_gossip.services._expiring.intake import Intake
 from trio_gossip.services._expiring.patience import PeerStanding
 from trio_gossip.services._expiring.replica import Changed, Replica
 from trio_gossip.services._expiring.room import Limits
-from trio_gossip.services._state.catch_up import PATIENCE_SECONDS, STALL_SECONDS
 from trio_gossip.services._state.lineage import list_keys
 from trio_gossip.services._state.store import ignore
+from trio_gossip.services._state.wait import PATIENCE_SECONDS, STALL_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable
