@@ -15,6 +15,7 @@ from trio_gossip._runtime.rpc.client import SLOW_DIAL_SECONDS
 from trio_gossip._runtime.rpc.deadlines import Deadline
 from trio_gossip._runtime.rpc.outliers import ERRORS_TOLERATED
 from trio_gossip.codec.messages import ServiceAnswer
+from trio_gossip.services._rpc.caller import TooManyCallsError
 from trio_gossip.services._rpc.channel import encode_life
 
 BUSY = refused("busy")
@@ -110,6 +111,14 @@ async def test_a_first_attempt_that_was_made_elsewhere_is_not_repeated(client, a
     call = balancer(client, script)
     assert await call.resume_after("c", refused("leaving"), wait=False) == b"b"
     assert client.is_unready("c")
+
+
+@pytest.mark.parametrize("error", [BUSY, TooManyCallsError("full")], ids=["busy", "too many"])
+async def test_a_resumed_call_queues_only_if_it_may_wait(client, autojump_clock, error):
+    script = Script(b=[after(0, b"b")])
+    with pytest.raises(type(error)):
+        await balancer(client, script).resume_after("b", error, wait=False)
+    assert await balancer(client, script).resume_after("b", error, wait=True) == b"b"
 
 
 async def test_a_drain_waits_for_a_call_that_has_moved_on(host, client, autojump_clock):
