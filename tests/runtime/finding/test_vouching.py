@@ -107,9 +107,10 @@ async def test_a_chain_of_neighbours_does_not_end_the_wait(gossip_network):
         await pod.start(["pods"])
 
 
-async def test_a_reload_during_the_wait_does_not_end_it(gossip_network):
+@pytest.mark.parametrize("neighbour", ["local", "seedless"])
+async def test_a_reload_during_the_wait_does_not_end_it(gossip_network, neighbour):
     async with workers_keep_waiting(gossip_network) as pod:
-        for kind in ("worker", "local", "worker"):
+        for kind in ("worker", neighbour, "worker"):
             await pod.start(SEEDS[kind])
         await pod.workers.pop(0).leave()
 
@@ -140,6 +141,14 @@ async def test_a_reload_waits_only_if_it_changes_the_name(gossip_network, old_se
         new = await pod.start(["pods"])
         assert new.is_ready is not waits
         await new.wait_ready()
+
+
+async def test_a_rolling_reload_that_adds_the_name_delays_no_worker(gossip_network):
+    async with open_pod(gossip_network) as pod:
+        for old in [await pod.start([]) for _ in range(3)]:
+            new = await pod.start(["pods"])
+            assert new.is_ready
+            await old.leave()
 
 
 async def test_older_programs_with_other_seeds_delay_no_reload(gossip_network):

@@ -96,8 +96,11 @@ class RefusalJudge:
 
     async def _respond(self, question: Question) -> bytes:
         seed_host = question.payload.decode(errors="replace")
-        if seed_host and not self._finding.vouching.can_vouch(seed_host):
-            return _ABSTAIN
+        if seed_host:
+            vouching = self._finding.vouching
+            vouching.record_question()
+            if not vouching.can_vouch(seed_host):
+                return _ABSTAIN
         return _YES if self._is_established else _NO
 
     async def has_established_peer(self, seed_host: str = "") -> bool:
