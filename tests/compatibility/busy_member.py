@@ -62,6 +62,12 @@ async def listen(messages):
         report(f"from {sender}", number)
 
 
+async def follow_presence(cluster, name):
+    with cluster.presence.enter("lobby", name):
+        async for entries in cluster.presence.changes("lobby"):
+            report("present", sorted(entry.who for entry in entries))
+
+
 async def replicate_names(cluster, name):
     """Add this member to a replica, which is saved if this version can do that."""
     names = {name}
@@ -136,6 +142,7 @@ async def main(name, store, address, quorum, *seeds):
         with cluster.subscribe("rounds") as messages:
             async with trio.open_nursery() as listening:
                 listening.start_soon(listen, messages)
+                listening.start_soon(follow_presence, cluster, name)
                 async with trio.open_nursery() as working:
                     working.start_soon(make_traffic, cluster, name, stop)
                     working.start_soon(make_large_calls, cluster, name, stop)

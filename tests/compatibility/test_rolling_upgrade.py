@@ -68,11 +68,12 @@ class Hosts(ExitStack):
         self._wait(lambda: self.reports[name]["not ready"])
 
     def _wait_for_traffic(self):
-        """Wait for messages and large calls between all members, and for a run of the job."""
+        """Wait for messages, large calls and presence among all members, and for a job's run."""
         runs, names = len(self.all("period")), self._running
         self._wait(lambda: all(self.reports[a][f"from {b}"] for a in names for b in names))
         pairs = list(permutations(names, 2))
         self._wait(lambda: all(self.reports[a][f"reversed for {b}"] for a, b in pairs))
+        self._wait(lambda: all(self.reports[a]["present"][-1:] == [sorted(names)] for a in names))
         self._wait(lambda: len(self.all("period")) > runs)
 
     def stop(self, name):
