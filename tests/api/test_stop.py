@@ -268,6 +268,12 @@ async def test_a_slow_cleanup_is_not_blamed_on_a_thread(scene, caplog):
     assert "thread" not in caplog.text
 
 
+async def test_a_job_that_is_stuck_in_a_thread_gets_the_advice_for_threads(scene, caplog):
+    async with scene.member() as a:
+        a._driver.jobs.reports.stuck("work", is_in_thread=True)
+    assert "still runs; a thread must check current_job()" in caplog.text
+
+
 async def test_a_failed_member_stops_retrying_its_seeds_during_a_slow_cleanup(scene):
     async def program():
         async with scene.member() as a:
@@ -279,6 +285,20 @@ async def test_a_failed_member_stops_retrying_its_seeds_during_a_slow_cleanup(sc
 
     with pytest.raises(OSError, match="network is down"):
         await program()
+    assert scene.transport.late_lookups == 0
+
+
+async def test_a_failed_member_without_a_block_stops_retrying_its_seeds_too(scene):
+    async def serve(task_status):
+        with pytest.raises(OSError, match="network is down"):
+            await serve_cluster(config_of("a"), scene.transport, task_status=task_status)
+
+    async with trio.open_nursery() as nursery:
+        scene.a = await nursery.start(serve)
+        with suppress(JoinError):
+            await scene.a.join(["missing.example"])
+        await scene.start_shielded("job", trio.sleep_forever)
+        scene.transport.broken.set()
     assert scene.transport.late_lookups == 0
 
 
@@ -302,3 +322,20 @@ async def test_a_stopped_member_does_not_promise_to_offer_a_job_again(scene, cap
     async with scene.member() as a:
         await scene.start_shielded("job", lambda: a.wait_member("nobody"))
     assert "the job 'work' raised an error after its member had stopped" in caplog.text
+
+
+async def test_a_running_member_does_not_blame_the_error_of_a_job_on_a_stop(scene, caplog):
+    async def fail():
+        raise ValueError("no")
+
+    async with scene.member():
+        await scene.start_shielded("job", fail)
+    assert "raised an error" in caplog.text
+    assert "had stopped" not in caplog.text
+
+
+async def test_a_member_can_be_cancelled_before_it_has_started(scene):
+    with trio.CancelScope() as scope:
+        scope.cancel()
+        await serve_cluster(config_of("a"), scene.transport)
+    assert scope.cancelled_caught

@@ -120,4 +120,16 @@ AREAS = {
         " testing/test_failed_assertions.py runtime/jobs/test_functions.py"
         " testing/kit/test_long_story.py",
     ),
+    "handler-threads": Area(
+        "testing/kit/handler_threads.py", "testing/kit/test_handler_threads.py"
+    ),
+    "stop": Area(
+        "_runtime/stop_timer.py",
+        "api/test_stop.py api/blocking/test_stop.py runtime/drain/test_slow_cleanup.py",
+    ),
+    "low-memory": Area(
+        "_runtime/low_memory.py _util/cgroups.py", "runtime/test_low_memory.py util/test_cgroups.py"
+    ),
+    "blocking-work": Area("_util/blocking_work.py", "util/test_blocking_work.py"),
+    "phases": Area("_runtime/phases.py", "runtime/test_phases.py"),
 }

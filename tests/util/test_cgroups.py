@@ -48,3 +48,18 @@ def test_nothing_is_read_off_linux(tmp_path, monkeypatch):
     monkeypatch.setattr(cgroups.sys, "platform", "darwin")
     assert find_memory_limits() == {}
     assert machine.reads == 0
+
+
+def test_a_mount_of_a_foreign_branch_does_not_hide_the_limit(tmp_path, monkeypatch):
+    Machine(tmp_path, monkeypatch).set_group(used=1, limit=100)
+    with (tmp_path / "mountinfo").open("a") as mounts:
+        mounts.write("3 1 0:3 /other /mnt rw - cgroup2 cgroup2 rw\n")
+    assert list(find_memory_limits().values()) == [100 * MIB]
+
+
+@pytest.mark.parametrize("kind", ["cgroup cgroup rw,cpu", "fuse other rw,memory"])
+def test_the_files_of_another_kind_of_mount_are_no_limit(tmp_path, monkeypatch, kind):
+    Machine(tmp_path, monkeypatch, version=1).set_group(used=1, limit=100)
+    mounts = tmp_path / "mountinfo"
+    mounts.write_text(mounts.read_text("utf-8").replace("cgroup cgroup rw,memory", kind), "utf-8")
+    assert find_memory_limits() == {}

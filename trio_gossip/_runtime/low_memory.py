@@ -71,6 +71,7 @@ class LowMemoryWarning:
 
     def check(self, now: float) -> None:
         """Warn if a check is due, and finds a group nearly full."""
+        # Without limits this is only a fast path: the loop below would have no group to read.
         if not self._limits or now < self._check_at:
             return
         self._check_at = now + MEMORY_CHECK_SECONDS
@@ -109,7 +110,8 @@ class LowMemoryWarning:
         return use
 
     def _measure(self) -> _Held:
-        if self._topics.hub is not None:  # or each check would visit thousands of idle queues
+        # Empty queues add nothing to the sum, but each check would visit thousands of them.
+        if self._topics.hub is not None:
             self._topics.hub.subscriber.skip_empty_queues()
         replica = self._expiring.mesh.replica
         state_bytes = 0

@@ -50,3 +50,11 @@ def test_an_outcome_counts_if_it_is_set_before_the_reader_runs_again():
 
     outcome._pending = SimpleNamespace(acquire=time_out, release=lambda: None)
     assert outcome.result(1) == "item"
+
+
+def test_a_late_result_does_not_become_an_error_when_its_waiter_gives_up():
+    outcome = ThreadResult()
+    outcome.discard_error()
+    outcome.set_result("item")
+    outcome.discard_error()
+    assert outcome.result(0) == "item"

@@ -87,6 +87,24 @@ def test_the_error_of_a_handler_goes_to_its_caller_even_if_a_cancellation_follow
     asyncio.run(main())
 
 
+def test_a_cancellation_that_overtakes_the_report_of_an_error_does_not_make_it_a_success():
+    raised = asyncio.Event()
+
+    async def handler():
+        raised.set()
+        raise ValueError("no")
+
+    async def main():
+        call = Call(handler)
+        await raised.wait()
+        call.running.cancel()
+        assert await call.settle()
+        with pytest.raises(ValueError, match="no"):
+            call.running.result()
+
+    asyncio.run(main())
+
+
 def test_a_handler_that_returns_with_a_cancellation_pending_keeps_its_result():
     async def handler():
         asyncio.current_task().cancel()

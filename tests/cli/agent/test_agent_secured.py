@@ -86,6 +86,8 @@ async def test_the_keys_of_a_cluster_are_changed_from_the_command_line(socket_fo
         assert "refused, nothing was changed" in too_soon.stderr
         assert too_soon.stderr.count("\n") == 1
         assert too_soon.stdout.count("'keys use ID'") == 1
+        listing = await command("keys", "list", *sockets["b"])
+        assert "'keys use ID'" not in listing.stdout
 
         await check([new, old], await run_json("keys", "use", new, *sockets["b"]))
         await check([new], await run_json("keys", "remove", old, *sockets["c"]))

@@ -121,6 +121,18 @@ async def test_a_resumed_call_queues_only_if_it_may_wait(client, autojump_clock,
     assert await balancer(client, script).resume_after("b", error, wait=True) == b"b"
 
 
+async def test_a_resumed_call_without_another_member_raises_its_first_error(client, autojump_clock):
+    with pytest.raises(QuestionRefusedError, match="busy"):
+        await balancer(client, Script(b=[b"b"])).resume_after("b", refused("busy"), wait=False)
+
+
+async def test_a_resumed_call_does_not_run_a_failed_handler_again(client, autojump_clock):
+    script = Script(b=[b"b"])
+    with pytest.raises(AnswerError):
+        await balancer(client, script).resume_after("b", AnswerError("no"), wait=True)
+    assert not script.asked
+
+
 async def test_a_drain_waits_for_a_call_that_has_moved_on(host, client, autojump_clock):
     results = await begin(host.nursery, balancer(client, Script(b=[BUSY], c=[after(1)])).ask_now)
     await host.draining.drain()

@@ -91,3 +91,8 @@ async def test_a_missing_handler_does_not_look_like_a_missing_owner(nursery, aut
     with pytest.raises(QuestionRefusedError) as caught:
         await router(nursery, script).ask()
     assert caught.value.reason == "no handler"
+
+
+async def test_a_call_without_a_tag_does_not_blame_one(nursery, autojump_clock):
+    with pytest.raises(QuestionRefusedError, match=r"^the key has no owner$"):
+        await router(nursery, Script()).ask()

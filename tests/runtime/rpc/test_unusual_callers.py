@@ -63,3 +63,14 @@ async def test_a_second_reader_of_a_stream_fails_instead_of_stranding_the_first(
     await begin(nursery, anext, items)
     with trio.fail_after(1), pytest.raises(LocalProtocolError, match="already reading"):
         await anext(items)
+
+
+@pytest.mark.parametrize("is_reading", [False, True])
+async def test_a_closed_stream_drops_its_bytes_unless_a_read_is_under_way(nursery, is_reading):
+    inlet = Inlet(operator.call, 1)
+    items = AsyncItems(inlet, None, hang, print, print)
+    if is_reading:
+        await begin(nursery, anext, items)
+    inlet.receive_data(b"unread", print)
+    items.close()
+    assert inlet.is_ready() is is_reading

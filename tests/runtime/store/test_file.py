@@ -233,3 +233,15 @@ def test_removals_are_bounded(monkeypatch):
     for key in "abcb":
         backlog.remove("t", key, b"1")
     assert (len(backlog), backlog.skipped) == (2, 1)
+
+
+def test_neither_a_missing_nor_another_nor_an_unread_file_passes_as_checked(path):
+    file = opened(path)
+    assert not file.has_checked(None)
+    write(file, "max", k=b"1")
+    unread = file.open_again()
+    with unread.transaction(is_writing=False) as database:
+        identity = unread.identity_of(database)
+    assert file.has_checked(identity)
+    assert not file.has_checked(b"another file")
+    assert not unread.has_checked(identity)

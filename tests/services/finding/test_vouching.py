@@ -7,7 +7,7 @@ import pytest
 from trio_gossip import Config
 from trio_gossip.services._finding.finding import Finding
 from trio_gossip.services._finding.peers import Peers
-from trio_gossip.services._finding.vouching import SEED_HOSTS_MAX
+from trio_gossip.services._finding.vouching import SEED_HOSTS_MAX, Vouching
 
 
 def started(first=(), later=(), *, is_oldest=False, is_remembered=True):
@@ -52,3 +52,13 @@ def test_the_oldest_of_too_many_seeds_is_dropped():
     vouching = started([f"pods-{number}" for number in range(SEED_HOSTS_MAX + 1)])
     assert not vouching.can_vouch("pods-0")
     assert vouching.can_vouch("pods-1")
+
+
+@pytest.mark.parametrize("was_oldest", [False, True])
+def test_the_end_of_an_older_neighbour_does_not_let_a_member_vouch(was_oldest):
+    local = SimpleNamespace(life=2)
+    members = [local, SimpleNamespace(life=3 if was_oldest else 1)]
+    vouching = Vouching(SimpleNamespace(local=local, members=members.copy))
+    vouching.record_question()
+    members.pop()
+    assert vouching.can_vouch("pods") is was_oldest

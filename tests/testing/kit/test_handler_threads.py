@@ -13,6 +13,7 @@ from trio.testing import MockClock
 import trio_gossip
 from trio_gossip.testing import GossipNetwork
 from trio_gossip.testing.kit import handler_threads, processes
+from trio_gossip.testing.kit.trio_tasks import is_put_off
 
 
 class RealTime:
@@ -245,3 +246,7 @@ def test_a_run_without_threads_is_not_affected(monkeypatch):
     with_waiting = digest()
     monkeypatch.setattr(processes, "wait_for_handler_threads", lambda _: None)
     assert digest() == with_waiting
+
+
+async def test_a_task_outside_any_process_is_not_taken_for_a_paused_one():
+    assert not is_put_off(trio.lowlevel.current_task())

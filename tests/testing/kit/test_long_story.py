@@ -9,9 +9,10 @@ import pytest
 
 from trio_gossip.testing import GossipNetwork, Trace
 from trio_gossip.testing.kit import faults
+from trio_gossip.testing.kit.folding import fold
 from trio_gossip.testing.kit.report import STORY_LINES, failure_report
 from trio_gossip.testing.kit.retention import RetainingTrace
-from trio_gossip.testing.kit.shortening import JOB_LINES, LAST_LINES
+from trio_gossip.testing.kit.shortening import JOB_LINES, LAST_LINES, leave_out, shorten
 
 
 def story_lines(network):
@@ -129,3 +130,35 @@ def test_what_is_retained_is_bounded():
     add_chapters(trace, 100, "tick")
     assert len(list(trace.with_retained())) == 30
     assert trace.dropped_from_story == 590
+
+
+def test_a_single_line_is_shown_rather_than_counted():
+    (line,) = fold([(0, "call", "a", "", "calls 'get' on b")])
+    assert leave_out([line]) == line
+
+
+def test_a_count_of_jobs_is_not_kept_like_the_line_of_a_job():
+    count = leave_out(fold([(0, "job", "a", "", "starts 'tick'")] * 2))
+    (call,) = fold([(0, "call", "a", "", "calls 'get' on b")])
+    first, *_ = shorten([count] + [call] * (LAST_LINES + 1), STORY_LINES)
+    assert first.text.endswith("2 job, 1 call")
+
+
+def test_warnings_that_differ_only_in_a_number_are_folded():
+    lines = fold((0, "warning", "a", "", f"waited {seconds} s") for seconds in range(50))
+    assert any("more of the same" in line.text for line in lines)
+
+
+@pytest.mark.parametrize(("packets", "calls"), [(11, 0), (0, 11)])
+def test_the_report_says_that_either_packets_or_lines_were_dropped(packets, calls, monkeypatch):
+    monkeypatch.setattr(faults, "RECORDS", 10)
+    network = GossipNetwork()
+    for _ in range(packets):
+        network.trace.add(0, "send", "a", "b", b"")
+    for _ in range(calls):
+        network.trace.add_to_story(0, "call", "a", "calls 'get' on b")
+    assert "the trace has dropped" in failure_report(network, "test_it.py::test_it")
+
+
+def test_an_empty_story_has_no_heading():
+    assert "the story" not in failure_report(GossipNetwork(), "test_it.py::test_it")
