@@ -41,7 +41,7 @@ MINUTES ?= 10
 help:
 	@echo "make demo       run three local agents through a crash, a restart and a leave"
 	@echo "make test       run the quick tests (off Linux, only the portable selection)"
-	@echo "make test-long  run the tests marked long, including real web servers (about 20 minutes)"
+	@echo "make test-long  run the tests marked long, including real web servers (about half an hour)"
 	@echo "make test-all   run the quick and the long tests together"
 	@echo "make test-previous run the previous release's quick tests against this source, and list the failures"
 	@echo "make test-pythons  run the quick tests in each of these three ways (needs micromamba):"
