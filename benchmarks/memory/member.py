@@ -72,7 +72,7 @@ class Worker:
     async def await_shared(self, count, size):
         # items() would make a copy, which would count towards the peak.
         for number in range(count):
-            while self._cluster.shared.get(key(number)) is None:  # noqa: ASYNC110
+            while self._cluster.shared.get(key(number)) is None:  # noqa: ASYNC110 - a watcher would take memory
                 await trio.sleep(POLL_SECONDS)
         return {}
 
@@ -84,7 +84,7 @@ class Worker:
 
     async def await_rooms(self, count, size):
         for number in range(count // ROOM_SIZE):
-            while len(self._cluster.presence.list(key(number))) < ROOM_SIZE:  # noqa: ASYNC110
+            while len(self._cluster.presence.list(key(number))) < ROOM_SIZE:  # noqa: ASYNC110 - a watcher would take memory
                 await trio.sleep(POLL_SECONDS)
         return {}
 
