@@ -23,6 +23,7 @@ COMMITS = {
     "0.10": "6465ad2e986fbdc15af3b4092243daac6849437d",
     "0.11": "f475d6d3a9356b76716911b12dede084852488ab",
     "0.12": "332fd6d82881214f125ba0ea4616267b96ea2f01",
+    "0.13": "d1b92c8a751cf8ff6f0959d0776c4b29e9d75622",
 }
 """The commit of each version, oldest first. A version gets its row when work on the next begins.
 
