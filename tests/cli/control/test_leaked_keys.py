@@ -1,0 +1,49 @@
+"""The warning of ``keys remove --leaked`` about other keys that still admit."""
+
+import pytest
+
+from tests.cli.processes import command
+from trio_gossip import open_member
+from trio_gossip._control.key_warnings import other_keys_warning, split_other_keys_warning
+from trio_gossip_transports import Key, Keyring
+
+pytestmark = pytest.mark.sockets
+
+NEW = Key(b"n" * 32)
+OLD = Key(b"o" * 32)
+NEXT = Key(b"x" * 32)
+
+
+def member(path, *keys):
+    return open_member("a", "127.0.0.1:0", keyring=Keyring(keys), control=path, leave_linger=0.0)
+
+
+@pytest.mark.parametrize("options", [[], ["--json"]])
+async def test_a_mistyped_id_differs_from_the_right_one_only_by_a_warning(socket_folder, options):
+    path = str(socket_folder / "socket")
+    remove = ["keys", "remove", "--leaked", "--control", path, *options]
+    async with member(path, NEW, OLD) as a:
+        await a.keys.remove(OLD.fingerprint)
+        wrong = await command(*remove, "0123abcd")
+        right = await command(*remove, OLD.fingerprint)
+    assert wrong.stderr == f"warning: {other_keys_warning([OLD.fingerprint])}\n"
+    assert right.stderr == ""
+    assert wrong.stdout == right.stdout
+    assert wrong.exit_code == right.exit_code == 0
+
+
+async def test_installed_keys_are_named_only_after_an_unknown_id(socket_folder):
+    path = str(socket_folder / "socket")
+    remove = ["keys", "remove", "--leaked", "--control", path]
+    async with member(path, NEW, OLD, NEXT):
+        wrong = await command(*remove, "0123abcd")
+        right = await command(*remove, OLD.fingerprint)
+    assert OLD.fingerprint in wrong.stderr
+    assert NEW.fingerprint not in wrong.stderr
+    assert right.stderr == ""
+
+
+def test_the_members_own_warning_stays_in_its_row():
+    warning = other_keys_warning(["0123abcd"])
+    assert split_other_keys_warning(f"not saved; {warning}") == ("not saved", warning)
+    assert split_other_keys_warning("not saved") == ("not saved", "")
