@@ -37,6 +37,7 @@ class _Tagged(NamedTuple):
     version: int
     ranking: Ranking
     alive: list[str]
+    suspects: list[str]
 
 
 class Ownership(Feature):
@@ -61,6 +62,10 @@ class Ownership(Feature):
         """
         return self._find(tag).alive
 
+    def suspects(self, tag: Tag) -> list[str]:
+        """Return the names of the suspect members that have a tag."""
+        return self._find(tag).suspects
+
     def _find(self, tag: Tag) -> _Tagged:
         """Return the members that have a tag, from the cache unless the membership has changed."""
         engine = self._host.engine
@@ -84,7 +89,8 @@ class Ownership(Feature):
         alive = [member.name for member in found if member.state is MemberState.ALIVE]
         if len(alive) > PREFERRED_MAX:
             alive = self._in_order_of_preference(alive)
-        return _Tagged(engine.version, ranking, alive)
+        suspects = [member.name for member in found if member.state is MemberState.SUSPECT]
+        return _Tagged(engine.version, ranking, alive, suspects)
 
     def _in_order_of_preference(self, names: list[str]) -> list[str]:
         """Return members on a ring, from a start that spreads all callers evenly around it."""

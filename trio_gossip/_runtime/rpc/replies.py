@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING
 
-from trio_gossip._model.errors import GossipError
+from trio_gossip._model.errors import GossipError, PeerUnreachableError
 from trio_gossip._runtime.iterator import BufferedIterator
 from trio_gossip._util.exports import exported_from
 
@@ -22,12 +22,15 @@ class Replies(BufferedIterator[tuple[str, bytes]]):
             response may still arrive.
     """
 
-    def __init__(self, names: Iterable[str]) -> None:
+    def __init__(self, names: Iterable[str], suspects: Iterable[str] = ()) -> None:
         self.missing: dict[str, GossipError | None] = dict.fromkeys(names)
         self._waiting = len(self.missing)
+        for suspect in suspects:
+            text = f"{suspect}: the call never began, because the member is suspect"
+            self.missing[suspect] = PeerUnreachableError(text, may_have_begun=False)
         self._answers: deque[tuple[str, bytes]] = deque()
         super().__init__(self._answers, lambda _: None)
-        if not self.missing:
+        if not self._waiting:
             self.end()
 
     async def wait_for(
