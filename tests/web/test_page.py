@@ -219,6 +219,27 @@ async def test_the_event_stream_sends_member_events_and_state_changes(gossip_net
         assert site._streams == 0
 
 
+@pytest.mark.parametrize("plane", ["state", "shared"])
+async def test_the_event_stream_reports_a_binary_value_and_its_removal(gossip_network, plane):
+    async with gossip_network.clusters("a", "b") as (a, b), trio.open_nursery() as nursery:
+        sender, receiver = trio.open_memory_channel(100)
+
+        async def next_value():
+            record = json.loads((await receiver.receive())["body"].removeprefix(b"data: "))
+            return {name: field for name, field in record.items() if name.startswith("value")}
+
+        nursery.start_soon(Site(a, "").stream, trio.sleep_forever, sender.send)
+        await receiver.receive()  # the headers
+        keys = getattr(b, plane)
+        keys.set("blob", b"\xff")
+        assert await next_value() == {"value": "\\xff", "value_base64": "/w=="}
+        keys.delete("blob")
+        assert await next_value() == {"value": None}
+        keys.set("blob", b"")
+        assert await next_value() == {"value": ""}
+        nursery.cancel_scope.cancel()
+
+
 @pytest.mark.parametrize("query", ["", "readable=1"])
 async def test_events_keep_the_marks_of_unset_fields_unless_they_are_for_people(
     gossip_network, query

@@ -74,8 +74,9 @@ async def _forward_changes(
     channel: trio.MemorySendChannel[Record],
 ) -> None:
     async for change in changes:
-        value = None if change.value is None else text_fields("value", change.value)["value"]
-        item = {"owner": change.owner, "key": change.key, "value": value}
+        item: Record = {"owner": change.owner, "key": change.key, "value": None}
+        if change.value is not None:
+            item |= text_fields("value", change.value)
         await channel.send({"event": "state_changed", "plane": plane, **item})
 
 
