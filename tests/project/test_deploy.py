@@ -157,6 +157,17 @@ def test_the_agent_accepts_the_systemd_unit_options(monkeypatch, secrets):
     check_agent(monkeypatch, {}, secrets, "--config", secrets / "agent.toml")
 
 
+def test_systemd_keeps_restarting_an_agent_whose_address_comes_late():
+    unit = dict(re.findall(r"^(\w+)=(.+)$", text("trio-gossip.service"), re.MULTILINE))
+    assert unit["Restart"] == "on-failure"
+    # A missing address has the same exit code as an error in the configuration.
+    assert not unit.keys() & {"RestartPreventExitStatus", "SuccessExitStatus"}
+    # The defaults are those of systemd-system.conf(5).
+    starts_max = int(unit.get("StartLimitBurst", 5))
+    interval = int(unit.get("StartLimitIntervalSec", 10))
+    assert starts_max * int(unit["RestartSec"]) > interval
+
+
 def documented_commands() -> list[str]:
     """Return the arguments of each trio-gossip command in the pages and in the files."""
     found = []
