@@ -63,6 +63,7 @@ async def test_a_command_that_hangs_is_killed(caplog, monkeypatch):
     monkeypatch.setattr(hooks, "HANDLER_SECONDS", 0.1)
     await run(["sleep", "600"], {"event": "one"}, {"event": "two"})
     assert caplog.text.count("timed out after 0.1 s and was killed") == 2
+    assert "cut off" not in caplog.text  # that warning is for a stop
 
 
 @pytest.mark.parametrize(
