@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -21,6 +22,8 @@ ON_COMMAND_LINE: Final = {
     normalized(option.name): option for option in OPTIONS if not option.is_secret
 }
 """The agent's options by parameter name. Every user of a host can read a process's arguments."""
+
+logger = logging.getLogger("trio_gossip.options")
 
 profile_option = click.option(
     "--profile",
@@ -52,18 +55,34 @@ def _parse(option: Option, text: str) -> Any:
 
 def agent_parameters() -> list[click.Parameter]:
     """Return the agent's options. They have no defaults, and do not read the environment."""
-    return [
-        click.Option([f"--{option.name}"], is_flag=True, help=option.help)
-        if option.is_flag
-        else click.Option(
-            [f"--{option.name}"],
-            metavar=option.metavar,
-            type=Parsed(partial(_parse, option)),
-            multiple=option.is_repeatable,
-            help=option.help,
+    return [_parameter(option) for option in ON_COMMAND_LINE.values()]
+
+
+def _parameter(option: Option) -> click.Parameter:
+    names = [f"--{option.name}"]
+    if option.is_flag:
+        return click.Option(names, is_flag=True, help=option.help)
+    with_value = partial(click.Option, names, metavar=option.metavar, help=option.help)
+    if option.advice_if_repeated:
+        # Without ``multiple``, click would show the callback only the last value.
+        return with_value(multiple=True, callback=partial(_parse_last, option))
+    return with_value(multiple=option.is_repeatable, type=Parsed(partial(_parse, option)))
+
+
+def _parse_last(
+    option: Option, ctx: click.Context, param: click.Parameter, texts: tuple[str, ...]
+) -> Any:
+    """Parse an option's last value, and warn if it overrides another, which may be invalid."""
+    if not texts:
+        return None
+    value = Parsed(partial(_parse, option)).convert(texts[-1], param, ctx)
+    if len(set(texts)) > 1:
+        logger.warning(
+            "--%s is given more than once, and only the last is used; %s",
+            option.name,
+            option.advice_if_repeated,
         )
-        for option in ON_COMMAND_LINE.values()
-    ]
+    return value
 
 
 def typed_values(ctx: click.Context) -> dict[str, Any]:

@@ -68,14 +68,16 @@ def read_options(given: Mapping[str, Any], options: Sequence[Option] = OPTIONS) 
     return found
 
 
-def read_config_file(path: str | None, options: Sequence[Option], source: str) -> dict[str, Any]:
-    """Return the values in the file at ``path``, if any. Errors say that ``source`` named it."""
+def read_config_file(
+    path: str | None, options: Sequence[Option], source: str, *, warn: bool = True
+) -> dict[str, Any]:
+    """Return the values in the file at ``path``, if any. See ``read_file`` for the arguments."""
     if path is None:
         return {}
     with loading:
         from trio_gossip._bootstrap.options.file import read_file  # loads tomllib
 
-    return read_file(path, options, source)
+    return read_file(path, options, source, warn=warn)
 
 
 def _read_variables(options: Sequence[Option]) -> dict[str, Any]:

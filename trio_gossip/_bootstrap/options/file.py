@@ -10,24 +10,28 @@ from trio_gossip._bootstrap.options.option import hint, normalized, spellings
 from trio_gossip._bootstrap.options.settings import SETTINGS, OwnOptionError
 from trio_gossip._bootstrap.options.table import BY_NAME, OPTIONS
 from trio_gossip._model.errors import ConfigError
+from trio_gossip._util.logs import get_logger
 from trio_gossip._util.text import BadInputError, in_one_line, read_text
 
 if TYPE_CHECKING:
-    from collections.abc import Container
+    from collections.abc import Container, Iterator, Mapping
 
     from trio_gossip._bootstrap.options.option import Option
 
 FILE_BYTES_MAX: Final = 65_536
 """Maximum size of a configuration file. A larger file is rejected."""
 
+logger = get_logger("trio_gossip.options")
 
-def read_file(path: str, wanted: Container[Option], source: str) -> dict[str, Any]:
+
+def read_file(path: str, wanted: Container[Option], source: str, *, warn: bool) -> dict[str, Any]:
     """Return the values of the ``wanted`` options in a file, by their ``key``.
 
     Args:
         path: The file.
         wanted: The options to parse. Other known options are skipped.
         source: The option or variable that named the file.
+        warn: Whether to log the likely mistakes of a valid file.
 
     Raises:
         ConfigError: The file is unreadable or invalid. The message has a line for each error.
@@ -54,7 +58,30 @@ def read_file(path: str, wanted: Container[Option], source: str) -> dict[str, An
                 errors.append(in_one_line(f"{path}:{line}: {error}"))
     if errors:
         raise ConfigError("\n".join(errors))
+    if warn:
+        for warning in _describe_misplaced_options(table, path, text):
+            logger.warning("%s", warning)
     return {option.key: option.merge(values) for option, values in found.items() if values}
+
+
+def _describe_misplaced_options(table: Mapping[str, Any], path: str, text: str) -> Iterator[str]:
+    """Yield a warning for each option's name below a header such as ``[tag]``.
+
+    TOML puts every line after a header into that table, including an option that was appended to
+    the file. This is no error, because a tag or a handler may really have such a name.
+    """
+    option_names = {normalized(option.name) for option in OPTIONS}
+    for name, value in table.items():
+        header = rf"^[ \t]*\[[ \t]*[\"']?{re.escape(name)}[\"']?[ \t]*\]"
+        if not re.search(header, text, re.MULTILINE):
+            continue
+        for inner_name, _ in _entries(value):
+            if normalized(inner_name) in option_names:
+                yield in_one_line(
+                    f"{path}:{_line_of(name, text, inner_name)}: {inner_name} is an entry of"
+                    f" [{name}], so it does not set the option; move it above the first table,"
+                    f" or write the table as {name} = {{ ... }} if the entry is intended"
+                )
 
 
 def _describe_syntax_error(error: tomllib.TOMLDecodeError, path: str, text: str) -> str:

@@ -117,7 +117,8 @@ def _values_of_variable(option: Option) -> list[_EnvironmentValue]:
 def _values_of_file(options: Sequence[Option]) -> list[_EnvironmentValue]:
     """Return the values that the file of ``TRIO_GOSSIP_CONFIG`` would give."""
     variable = CONFIG_OPTION.variable
-    values = read_config_file(read_variable(CONFIG_OPTION), options, variable)
+    # ``read_options`` reads the same file, and logs its warnings.
+    values = read_config_file(read_variable(CONFIG_OPTION), options, variable, warn=False)
     if values.pop("no_control", False):
         values["control"] = False
     settings = values.pop("changes", {})

@@ -46,6 +46,8 @@ class Option:
         parse: Converts text to the value. A repeatable option's value is a list or a dict.
         key: The argument or setting of ``open_member`` that receives the value.
         is_repeatable: Whether several values are merged.
+        advice_if_repeated: The remedy in the warning about a second value on the command line.
+            Without one, the last value overrides the others silently.
         split: Divides the text of the variable into the values that the option would be given.
         placeholder: Finds a placeholder that was not filled in; None if any text is valid.
         has_hashes: Whether a ``#`` in the variable can be part of the value, and not a comment.
@@ -61,6 +63,7 @@ class Option:
     parse: Callable[[str], Any] = attrs.Factory(_default_parser, takes_self=True)
     key: str = attrs.Factory(_default_key, takes_self=True)
     is_repeatable: bool = False
+    advice_if_repeated: str = ""
     split: Callable[[str], list[str]] = _one_value
     placeholder: re.Pattern[str] | None = PLACEHOLDER
     has_hashes: bool = False

@@ -35,6 +35,7 @@ OPTIONS: Final[tuple[Option, ...]] = (
         "Read options from this TOML file, keyed by their long names. Environment variables and"
         " the command line override it.",
         key="config_file",
+        advice_if_repeated="merge the files into one",
     ),
     Option(
         "name",
@@ -191,6 +192,7 @@ OPTIONS: Final[tuple[Option, ...]] = (
         "FILE",
         "Encrypt all traffic with the keys in this file. TRIO_GOSSIP_KEY can hold the keys"
         " instead.",
+        advice_if_repeated="put all the keys in one file",
         guesses="key keys secret encrypt keyfile key_file key_path keyring_file keyring_path",
     ),
     Option(
@@ -215,13 +217,21 @@ OPTIONS: Final[tuple[Option, ...]] = (
         "tls-cert",
         "FILE",
         "Certificate of this member. Enables mutual TLS on TCP.",
+        advice_if_repeated="give one file, with this member's certificate and then its chain",
         guesses="tls ssl cert certfile certificate",
     ),
-    Option("tls-key", "FILE", "Private key for --tls-cert.", guesses="private_key"),
+    Option(
+        "tls-key",
+        "FILE",
+        "Private key for --tls-cert.",
+        advice_if_repeated="give only the key of --tls-cert",
+        guesses="private_key",
+    ),
     Option(
         "tls-ca",
         "FILE",
         "Certificate of the CA that signs all members' certificates.",
+        advice_if_repeated="put the certificates of all the CAs in one file",
         guesses="ca cafile ca_cert",
     ),
     Option(
@@ -248,6 +258,7 @@ OPTIONS: Final[tuple[Option, ...]] = (
         "COMMAND",
         "Run this command for each event, with the event as JSON on standard input.",
         values.command,
+        advice_if_repeated="run all the commands from one script",
         split=lambda text: [text],  # quotes belong to the command
         placeholder=None,
         has_hashes=True,

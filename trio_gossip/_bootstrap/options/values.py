@@ -36,6 +36,10 @@ _SWITCHES: Final = {
 }
 """Further words that mean on or off when they are given in place of a path."""
 
+_SHELL_OPERATOR: Final = re.compile(r"[&|;<>]+")
+_SHELL_LITERAL: Final = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\.""", re.DOTALL)
+"""Text in single quotes, text in double quotes, or an escaped character."""
+
 
 @attrs.frozen
 class Choice:
@@ -202,7 +206,20 @@ def keys(text: str) -> Keyring:
         raise ValueError(f"{error}; {advice}") from None
 
 
-def command(text: str) -> list[str]:
+class Command(list[str]):
+    """The words of a command that runs without a shell.
+
+    Attributes:
+        shell_operator: The first operator outside quotes, such as ``&&``, or None. The words alone
+            do not show whether it was quoted.
+    """
+
+    def __init__(self, words: list[str], shell_operator: str | None) -> None:
+        super().__init__(words)
+        self.shell_operator = shell_operator
+
+
+def command(text: str) -> Command:
     """Split a command into words by the shell's quoting rules, and check that it exists."""
     from shutil import which  # slow to import, and only the agent runs commands
 
@@ -221,10 +238,18 @@ def command(text: str) -> list[str]:
         raise ValueError(f"{words[0]}: command not found")
     if sys.platform == "win32":
         words[0] = found  # Windows itself tries only the extension .exe, not .cmd or .bat
-    return words
+    return Command(words, _first_shell_operator(text))
 
 
-def answer(text: str) -> dict[str, list[str]]:
+def _first_shell_operator(text: str) -> str | None:
+    """Return the first shell operator that is neither quoted nor escaped, if any."""
+    if sys.platform == "win32":
+        text = text.replace("\\", "/")  # a backslash escapes nothing there
+    operator = _SHELL_OPERATOR.search(_SHELL_LITERAL.sub(" ", text))
+    return operator[0] if operator else None
+
+
+def answer(text: str) -> dict[str, Command]:
     """Parse ``QUESTION=COMMAND``."""
     question, equals, words = text.partition("=")
     if not equals or not _is_handler_name(question):
