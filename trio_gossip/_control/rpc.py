@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
 import trio
 
 from trio_gossip._control.wire import send_chunked
 from trio_gossip._model.errors import GossipError, QuestionRefusedError
+from trio_gossip.services._jobs.job import tag_text
 
 if TYPE_CHECKING:
     from trio_gossip._api.cluster import Cluster
@@ -20,17 +21,13 @@ _Failures: TypeAlias = dict[str, GossipError | None]
 
 
 class _AskRequest(NamedTuple):
-    """The arguments of an ``ask`` request, in the order in which the client sends them.
+    """The call that a client asks for, without its target.
 
     Attributes:
-        is_tag: Whether ``target`` is a tag, all of whose members are called.
-        target: The tag, or the name of a member.
         handler: The name of the handler.
         seconds: The timeout.
     """
 
-    is_tag: bool
-    target: str
     handler: str
     payload: bytes
     seconds: int
@@ -41,15 +38,17 @@ async def ask_members(cluster: Cluster, arguments: Sequence[Any], send_row: Send
 
     Args:
         cluster: The calling member.
-        arguments: The fields of an ``_AskRequest``.
+        arguments: Whether the target is a tag; the target, which is a member's name, a tag or a
+            mapping of tags; and the fields of an ``_AskRequest``.
         send_row: Sends a row to the client.
     """
-    request = _AskRequest(*arguments)
+    is_tag, target, *fields = arguments
+    request = _AskRequest(*fields)
     deadline = trio.current_time() + request.seconds
-    if request.is_tag:
-        failures = await _ask_all(cluster, request, deadline, send_row)
+    if is_tag:
+        failures = await _ask_all(cluster, target, request, deadline, send_row)
     else:
-        failures = await _ask_one(cluster, request, deadline, send_row)
+        failures = await _ask_one(cluster, target, request, deadline, send_row)
     for name, error in failures.items():
         if error is None:
             await send_row((name, f"{name}: no response within {request.seconds} s"))
@@ -58,11 +57,15 @@ async def ask_members(cluster: Cluster, arguments: Sequence[Any], send_row: Send
 
 
 async def _ask_all(
-    cluster: Cluster, request: _AskRequest, deadline: float, send_row: SendRow
+    cluster: Cluster,
+    tag: Mapping[str, str] | str,
+    request: _AskRequest,
+    deadline: float,
+    send_row: SendRow,
 ) -> _Failures:
     """Call all members with the tag, and send each response as it arrives."""
     try:
-        async with cluster.ask_all(request.target, request.handler, request.payload) as replies:
+        async with cluster.ask_all(tag, request.handler, request.payload) as replies:
             # A copy, because a response may arrive and still not be read in time.
             unsent = dict(replies.missing)
             while reply := await _next_reply(replies, deadline):
@@ -71,39 +74,41 @@ async def _ask_all(
                 await send_chunked(send_row, response, name)
             failures = {name: replies.missing.get(name) for name in unsent}
     except GossipError as error:  # no request was sent
-        return {request.target: error}
+        return {tag_text(tag): error}
     return failures
 
 
 async def _ask_one(
-    cluster: Cluster, request: _AskRequest, deadline: float, send_row: SendRow
+    cluster: Cluster, name: str, request: _AskRequest, deadline: float, send_row: SendRow
 ) -> _Failures:
     """Call one member, and send its response."""
     response = None
     try:
         with trio.CancelScope(deadline=deadline):
-            response = await cluster.ask(request.target, request.handler, request.payload)
+            response = await cluster.ask(name, request.handler, request.payload)
     except GossipError as error:
         if isinstance(error, QuestionRefusedError) and error.reason == "unsupported":
             # A handler that yields refuses a plain call in this way.
-            return await _stream_from_one(cluster, request, send_row)
-        return {request.target: error}
+            return await _stream_from_one(cluster, name, request, send_row)
+        return {name: error}
     if response is None:
-        return {request.target: None}
-    await send_chunked(send_row, response, request.target)
+        return {name: None}
+    await send_chunked(send_row, response, name)
     return {}
 
 
-async def _stream_from_one(cluster: Cluster, request: _AskRequest, send_row: SendRow) -> _Failures:
+async def _stream_from_one(
+    cluster: Cluster, name: str, request: _AskRequest, send_row: SendRow
+) -> _Failures:
     """Call a handler that yields, and send each of its items as a response."""
     try:
         async with cluster.stream(
-            request.target, request.handler, request.payload, timeout=request.seconds
+            name, request.handler, request.payload, timeout=request.seconds
         ) as items:
             async for item in items:
-                await send_chunked(send_row, item, request.target)
+                await send_chunked(send_row, item, name)
     except GossipError as error:
-        return {request.target: error}
+        return {name: error}
     return {}
 
 

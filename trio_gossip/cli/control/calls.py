@@ -8,9 +8,10 @@ from typing import Final
 
 import click
 
-from trio_gossip._control.wire import ControlWireError, Tree
-from trio_gossip.cli.control.choice import cluster_options
-from trio_gossip.cli.control.client import ControlResponse, columns, iter_stream, show
+from trio_gossip._control.wire import Tree
+from trio_gossip._util.text import BadInputError
+from trio_gossip.cli.control.choice import cluster_options, warn_if_chosen
+from trio_gossip.cli.control.client import columns, iter_stream
 
 _TITLES: Final = (
     *("call", "side", "state", "calls/s", "errors", "refused/s"),
@@ -29,18 +30,15 @@ def calls(*, control: str, as_json: bool) -> None:
     if it had nothing else. "open" has the calls in progress and the age of the oldest. --json adds
     the counts of the last five minutes.
     """
+    warn_if_chosen(as_json)
     rows = tuple(iter_stream(control, "figures of calls", "calls"))
-    show(control, as_json, ControlResponse(rows), _read, _lines)
-
-
-def _read(response: ControlResponse) -> Tree:
-    """Decode the table, which arrives as chunks of JSON."""
     try:
-        table: Tree = json.loads(b"".join(chunk for chunk, _ in response.rows))
-        list(_lines(table))  # fails if a field is absent or of the wrong type
+        table: Tree = json.loads(b"".join(chunk for chunk, _ in rows))
+        output = json.dumps(table) if as_json else "\n".join(_lines(table))
     except (ValueError, TypeError, KeyError) as error:
-        raise ControlWireError("invalid table of calls") from error
-    return table
+        reason = "malformed response: invalid table of calls"
+        raise BadInputError(f"--control {control}: {reason}") from error
+    click.echo(output)
 
 
 def _lines(table: Tree) -> Iterator[str]:

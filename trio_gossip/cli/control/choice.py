@@ -6,18 +6,21 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from trio_gossip._control.discovery import is_socket_of
 from trio_gossip._util.text import BadInputError
-from trio_gossip.cli.control.client import NAME_SECONDS, control_options, iter_rows, member_at
+from trio_gossip.cli.control.client import NAME_SECONDS, control_options, info_at, iter_rows, warn
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from trio_gossip._control.wire import Tree
+
+_CHOSEN: Final = "trio_gossip.chosen_member"
+"""The key in click's ``Context.meta`` for the name of the member that was chosen among several."""
 
 
 def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -25,18 +28,29 @@ def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return control_options(command, _one_that_knows_all)
 
 
+def warn_if_chosen(as_json: bool) -> None:
+    """Name the member that was chosen among several, for a result that is only about that one."""
+    if name := click.get_current_context().meta.get(_CHOSEN):
+        advice = "choose another with --control"
+        warn(f"this shows only {name}, one of several members on this host; {advice}", as_json)
+
+
 def _one_that_knows_all(paths: list[str]) -> str | None:
     """Return the socket of a member that lists all the others, or None if there is none.
 
     Cluster names cannot decide this: they may be empty, and members with one name may be split.
     """
-    identify = partial(member_at, until=time.monotonic() + NAME_SECONDS)
+    identify = partial(info_at, until=time.monotonic() + NAME_SECONDS)
     with ThreadPoolExecutor() as threads:  # a member that hangs must not use up the others' time
         found = dict(zip(paths, threads.map(identify, paths), strict=True))
-    members = {path: info for path, info in found.items() if info.get("state") != "left"}
+    # A restarted member knows the others before it has their data, so unready ones come last.
+    preferred = sorted(paths, key=lambda path: found[path].get("is_ready") is False)
+    records: dict[str, Tree] = {path: found[path].get("member", {}) for path in preferred}
+    members = {path: record for path, record in records.items() if record.get("state") != "left"}
     for path, member in members.items():
         listed = _listed_by(path) if member else []
         if all(_is_listed(*other, listed) for other in members.items()):
+            click.get_current_context().meta[_CHOSEN] = member.get("name")
             return path
     return None
 

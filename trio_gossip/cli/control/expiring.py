@@ -11,6 +11,7 @@ from trio_gossip._model.as_json import text_fields
 from trio_gossip._util.white_space import text_without_marks
 from trio_gossip.cli.control.choice import cluster_options
 from trio_gossip.cli.control.client import ControlResponse, run, table, warn_of_wildcards
+from trio_gossip.cli.control.notices import warn_if_unready
 
 
 @click.command()
@@ -20,6 +21,7 @@ from trio_gossip.cli.control.client import ControlResponse, run, table, warn_of_
 def expiring(*, name: str | None, prefix: str, control: str, as_json: bool) -> None:
     """List the expiring maps, or the keys of MAP that begin with PREFIX."""
     warn_of_wildcards("prefix", prefix)
+    warn_if_unready(control, as_json)
     if name is None:
         run(control, as_json, ["expiring"], _maps, _map_lines)
     else:

@@ -1,0 +1,244 @@
+"""A command acts on all that was typed, prints a true result, and warns of a likely mistake."""
+
+import copy
+import json
+from contextlib import AsyncExitStack
+from types import SimpleNamespace
+
+import pytest
+
+from tests.cli.control.control_helpers import send_request, serving, wait_until
+from tests.cli.processes import assert_refused, command
+from trio_gossip import open_member
+from trio_gossip._control import handlers, locations
+from trio_gossip._control.server import RequestError
+from trio_gossip._control.wire import rows_of
+from trio_gossip._runtime.readiness import Hold
+from trio_gossip.cli.control import client
+
+pytestmark = [pytest.mark.sockets, pytest.mark.long]
+
+TAGS = {
+    "a": {"stage": "test", "role": "web"},
+    "b": {"stage": "live", "role": "web", "dn": "x,ou=y"},
+    "c": {"stage": "test", "role": "db"},
+    "d": {"stage": "test", "role": "web"},
+}
+
+
+async def greet(_):
+    return b"hello"
+
+
+async def typed(line):
+    return await command(*line.split())
+
+
+def many(pattern, count):
+    return " ".join(pattern.format(number) for number in range(count))
+
+
+@pytest.fixture
+def path(socket_folder, monkeypatch):
+    """Provide a path in the only directory of control sockets."""
+    monkeypatch.setattr(locations, "folders", lambda: [socket_folder])
+    return socket_folder / "fake.sock"
+
+
+@pytest.fixture
+async def a(path):
+    """Start the members of ``TAGS``, and yield the first."""
+    options = {"control": True, "profile": "local", "leave_linger": 0.0}
+    async with AsyncExitStack() as stack:
+        started = []
+        for name, tags in TAGS.items():
+            seeds = [member.local.address for member in started]
+            opened = open_member(name, "127.0.0.1:0", join=seeds, tags=tags, **options)
+            member = await stack.enter_async_context(opened)
+            member.answers("greet")(greet)
+            started.append(member)
+        await wait_until(lambda: all(m.is_ready and len(m.members()) == len(TAGS) for m in started))
+        yield started[0]
+
+
+@pytest.mark.parametrize(
+    ("options", "selected"),
+    [
+        ("--tag stage=test --tag role=web", "ad"),
+        ("--tag stage=test,role=web", "ad"),
+        ("--tag role=web --tag role=db", "c"),
+        ("--tag role=db --tag role", "c"),
+        ("--tag stage=live --tag role=db", ""),
+        ("--tag dn=x,ou=y", "b"),
+        ("--tag dn=x,ou=y --tag role=web", "b"),
+        (many("--tag t{}=1", 9), ""),
+    ],
+)
+async def test_ask_and_owners_apply_every_tag(a, options, selected):
+    for words in ("ask greet", "owners key --count 9"):
+        done = await typed(f"{words} {options}")
+        assert sorted(line[0] for line in done.stdout.splitlines()) == list(selected)
+        assert done.exit_code == (0 if selected else 1)
+
+
+async def test_the_owner_among_several_tags_is_that_of_the_api(a):
+    for key in "0123456789":
+        (owner,) = a.owners(key, tag=TAGS["a"])
+        done = await typed(f"owners {key} --tag stage=test --tag role=web --control a")
+        assert done.stdout == f"{owner.name}\n"
+    assert (await typed("owners key --count 9 --tag role=web --tag dn")).stdout == "b\n"
+
+
+async def test_an_old_member_is_never_asked_with_fewer_tags(path):
+    requests = []
+
+    async def respond(request, _):
+        requests.append(request)
+        raise handlers._unknown(request)
+
+    async with serving(path, respond):
+        done = await typed("ask greet --tag a=1 --tag b=2")
+    assert (done.exit_code, requests) == (1, ["ask-tagged"])
+    assert "upgrade it" in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("options", "tag"),
+    [
+        ("--tag b=2 --tag a=1", "a=1&b=2"),
+        ("--tag b=2,a=1", "a=1&b=2"),
+        ("--tag a=1&b=2", "a=1&b=2"),
+        ("--tag a=1 --tag a=2", "a=2"),
+        ("--tag dn=x,ou=y", "dn=x,ou=y"),
+        ("--tag=", None),
+    ],
+)
+async def test_a_job_is_identified_by_all_of_its_tags(path, options, tag):
+    requests = []
+
+    async def respond(_, arguments):
+        requests.append(arguments)
+        return [(b'[{"key": "report", "tag": "dn=x,ou=y"}]', True)]
+
+    async with serving(path, respond):
+        await typed(f"jobs forget report {options}")
+    assert requests[-1] == ["forget", "report", tag]
+
+
+async def test_what_a_request_cannot_carry_is_refused(a):
+    for line in (
+        "tags k=" + "x" * 501,
+        "owners " + "x" * 501,
+        "ask greet --tag dn --tag role=web",
+        "jobs run report --tag dn --tag role=web",
+        "ask greet " + many("--tag t{}=1", 10),
+        "shared restore " + many("k{}", 21),
+    ):
+        done = await typed(f"{line} --control a")
+        assert_refused(done.exit_code, done.stdout, done.stderr)
+    assert a.local.tags == TAGS["a"]
+
+
+async def test_arguments_at_the_limits_reach_the_member(a):
+    assert (await typed("owners " + "x" * 500)).exit_code == 0
+    assert "'k0' aside" in (await typed("shared restore " + many("k{}", 20))).stderr
+
+
+async def test_a_stream_may_have_more_items_than_a_response_has_rows(a, monkeypatch):
+    @a.answers("count")
+    async def count(_):
+        for number in range(5):
+            yield b"%d" % number
+
+    monkeypatch.setattr(client, "ROWS_MAX", 3)
+    done = await typed("ask a count --control " + str(locations.folders()[0] / "a.sock"))
+    assert (done.exit_code, done.stdout) == (0, "01234")
+
+
+@pytest.mark.parametrize(("plane", "removed"), [("shared", "b"), ("state", "ab")])
+async def test_watch_reports_only_real_removals(path, monkeypatch, plane, removed):
+    polls = [[("a", "k", b"old")], [("b", "k", b"\xff")], []]
+
+    async def respond(request, _):
+        if request == "info":
+            return rows_of({"is_ready": False, "cause": "it lacks keys"})
+        if not polls:
+            raise RequestError("the end")
+        return polls.pop(0)
+
+    monkeypatch.setattr(client, "WATCH_SECONDS", 0)
+    async with serving(path, respond):
+        done = await typed(f"{plane} watch --json")
+    _, binary, *removals = map(json.loads, done.stdout.splitlines())
+    assert binary["value_base64"] == "/w=="
+    assert removals == [{"key": "k", "owner": owner, "value": None} for owner in removed]
+    assert done.stderr.count("not ready") == 1
+    assert "polls" in (await typed(f"{plane} watch --help")).stdout
+
+
+async def test_a_ready_member_is_preferred(a):
+    assert json.loads((await typed("calls --json")).stdout)["workers"] == ["a"]
+    a._driver.readiness.set(Hold.STORE, "it lacks keys")
+    assert json.loads((await typed("calls --json")).stdout)["workers"] == ["b"]
+
+
+async def test_calls_names_the_member_only_if_it_has_chosen_one(a):
+    assert "only a, one of several" in (await typed("calls")).stderr
+    assert (await typed("calls --control a")).stderr == ""
+
+
+@pytest.mark.parametrize("words", ["shared get k", "state list --json", "expiring", "owners k"])
+async def test_reading_from_an_unready_member_gets_one_warning(a, words):
+    ready = await typed(f"{words} --control a")
+    a._driver.readiness.set(Hold.STORE, "it lacks keys")
+    unready = await typed(f"{words} --control a")
+    assert (unready.exit_code, unready.stdout, ready.stderr) == (ready.exit_code, ready.stdout, "")
+    (warning,) = unready.stderr.splitlines()
+    assert "not ready (it lacks keys)" in warning
+
+
+@pytest.mark.parametrize("name", ["role=web", "role,stage"])
+async def test_a_removal_that_names_no_tag_gets_a_warning(a, name):
+    a.update_tags({name: "real"})
+    real = await typed(f"tags --remove {name} --control a")
+    mistaken = await typed(f"tags --remove {name} --control a")
+    assert (mistaken.exit_code, mistaken.stdout, real.stderr) == (0, real.stdout, "")
+    assert "--remove NAME for each tag" in mistaken.stderr
+
+
+async def test_only_a_shared_key_warns_that_member_has_no_effect(a):
+    a.shared.set("k", b"v")
+    done = await typed("shared get k --member b")
+    assert (done.exit_code, done.stdout) == (0, "v\n")
+    assert "--member has no effect" in done.stderr
+    assert (await typed("state get k --member b --control a")).stderr == ""
+
+
+@pytest.mark.parametrize(("as_json", "printed"), [(True, ""), (False, "warning: \\x1b\n")])
+def test_a_terminal_gets_no_warning_amid_json(monkeypatch, capsys, as_json, printed):
+    terminal = SimpleNamespace(isatty=lambda: True)
+    monkeypatch.setattr(client, "sys", SimpleNamespace(stdout=terminal, stderr=terminal))
+    client.warn("\x1b", as_json)
+    assert capsys.readouterr().err == printed
+
+
+def test_formatting_the_status_does_not_change_it():
+    status = {"statistics": {"engine": {"reach_trouble": "let UDP through"}}}
+    before = copy.deepcopy(status)
+    assert "".join(client.info_lines(status)).count("let UDP through") == 1
+    assert status == before
+
+
+@pytest.mark.parametrize("options", ["--tag role=db", "--tag role=db --tag stage=test"])
+async def test_ask_names_a_suspect_that_it_does_not_call(a, monkeypatch, options):
+    monkeypatch.setattr(a._driver.ownership, "suspects", lambda _: ["e"])
+    done = await typed(f"ask greet {options} --control a")
+    assert (done.exit_code, done.stdout) == (1, "c: hello\n")
+    assert "e: the call never began" in done.stderr
+
+
+@pytest.mark.parametrize("words", [[], ["role"], ["role", None]])
+async def test_a_request_with_incomplete_tags_calls_nobody(a, socket_folder, words):
+    response = await send_request(socket_folder / "a.sock", "ask-tagged", "greet", b"", 60, *words)
+    assert response.rows == ()
+    assert "knows no request" in response.error

@@ -1,0 +1,36 @@
+"""Warnings about a likely mistake, which change neither standard output nor the exit code."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+from trio_gossip.cli.control.client import NAME_SECONDS, ask, info_at, warn
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+
+def warn_if_unready(control: str, as_json: bool) -> None:
+    """Warn if a member says that it is not ready. One before version 0.12 never does."""
+    info = info_at(control, time.monotonic() + NAME_SECONDS)
+    if info.get("is_ready") is False:
+        warn(
+            f"the member is not ready ({info.get('cause')}), so the result may be incomplete or"
+            " stale; try again when it is ready, or choose another with --control",
+            as_json,
+        )
+
+
+def warn_of_odd_removals(control: str, as_json: bool, removed: Iterable[str]) -> None:
+    """Warn if ``tags --remove`` got ``role=web`` or ``role,zone``, and no tag has that name."""
+    odd_names = [name for name in removed if "=" in name or "," in name]
+    if not odd_names:
+        return
+    present = {name for name, _ in ask(control, "tags").rows}
+    if absent := [repr(name) for name in odd_names if name not in present]:
+        warn(
+            f"there is no tag named {' or '.join(absent)} to remove;"
+            " write --remove NAME for each tag, without its value",
+            as_json,
+        )
