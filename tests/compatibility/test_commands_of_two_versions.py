@@ -1,0 +1,118 @@
+"""The commands of one version work on the members of another, through the control socket."""
+
+import json
+import os
+import shlex
+import subprocess
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+from tests.cli.processes import COMMAND, PATIENCE, ROOT, agent, command
+from tests.compatibility.versions import unpack
+
+pytestmark = [pytest.mark.long, pytest.mark.sockets]
+
+OLDEST = "0.1"
+OLDEST_WITH_ASK = "0.3"
+LAST_WITH_ONE_TAG = "0.13"
+"""The last version whose control socket takes only one tag in a request."""
+
+TAGS = ("--tag", "stage=production", "--tag", "role=web")
+
+
+def importing_from(code):
+    """Return a command prefix that makes Python import the packages in the folder ``code``."""
+    paths = os.pathsep.join([str(code), str(code / "transports")])
+    return ["env", f"PYTHONPATH={paths}", "PYTHONSAFEPATH=1"]
+
+
+@asynccontextmanager
+async def member_and_commands(member_code, command_code, folder, *options):
+    """Start the agent ``a``, and yield a function that returns a command's exit code and output."""
+    control = ("--control", str(folder / "a.sock"))
+
+    async def run(*words):
+        if command_code == ROOT:
+            result = await command(*words, *control)
+            assert result.exception is None or isinstance(result.exception, SystemExit)
+            return result.exit_code, result.stdout
+        line = [*importing_from(command_code), *COMMAND, *words, *control]
+        with trio.fail_after(PATIENCE):
+            done = await trio.run_process(
+                line, stdin=subprocess.DEVNULL, capture_stdout=True, check=False
+            )
+        return done.returncode, done.stdout.decode()
+
+    async with agent("a", *control, *options, prefix=importing_from(member_code)) as (process, _):
+        yield run
+        await decoded(run, "leave")
+        assert await process.end() == 0
+
+
+async def decoded(run, *words):
+    code, output = await run(*words, "--json")
+    assert code == 0, words
+    return json.loads(output)
+
+
+async def check_first_commands(run):
+    """Check the commands that every version has."""
+    (record,) = (await decoded(run, "members"))["members"]
+    assert (record["name"], record["state"]) == ("a", "alive")
+    assert (await decoded(run, "info"))["member"]["address"] == record["address"]
+    for name in ("members", "info"):
+        code, output = await run(name)
+        assert code == 0
+        assert record["address"] in output
+
+
+async def test_the_oldest_member_serves_what_it_knows_and_refuses_the_rest(tmp_path, socket_folder):
+    async with member_and_commands(unpack(OLDEST, tmp_path), ROOT, socket_folder) as run:
+        await check_first_commands(run)
+        assert (await decoded(run, "members", *TAGS))["members"] == []
+        assert await run("shared", "list") == (1, "")
+        for words in (["ask", "restart"], ["owners", "key"], ["jobs", "run", "report"]):
+            assert await run(*words, *TAGS) == (1, "")
+
+
+@pytest.mark.parametrize("older", ["member", "commands"])
+async def test_commands_work_across_an_upgrade(older, tmp_path, socket_folder):
+    old = unpack(LAST_WITH_ONE_TAG, tmp_path)
+    codes = (old, ROOT) if older == "member" else (ROOT, old)
+    async with member_and_commands(*codes, socket_folder, *TAGS, "--answer", "echo=cat") as run:
+        await check_first_commands(run)
+        assert await run("ask", "a", "echo", "hello") == (0, "hello")
+        assert await run("ask", "--tag", "role=web", "echo", "hello") == (0, "a: hello\n")
+        assert await run("owners", "key", "--tag", "role=web") == (0, "a\n")
+        assert await run("tags", "role=db", "--remove", "stage") == (0, "role=db\n")
+        assert await run("jobs") == (0, "no jobs\n")
+        assert (await decoded(run, "calls"))["workers"] == ["a"]
+        assert (await decoded(run, "expiring"))["maps"] == []
+        for plane in ("state", "shared"):
+            assert await run(plane, "set", "key", "1") == (0, "")
+            assert await run(plane, "get", "key") == (0, "1\n")
+            items = (await decoded(run, plane, "list"))["items"]
+            assert items == [{"key": "key", "owner": "a", "value": "1"}]
+            assert await run(plane, "delete", "key") == (0, "")
+
+
+@pytest.mark.parametrize("version", [OLDEST_WITH_ASK, LAST_WITH_ONE_TAG])
+async def test_an_old_member_never_acts_on_fewer_tags_than_typed(version, tmp_path, socket_folder):
+    restarted = tmp_path / "restarted"
+    options = [*TAGS, "--answer", f"restart=touch {shlex.quote(str(restarted))}"]
+    half_matching = [
+        ["--tag", "stage=staging", "--tag", "role=web"],
+        ["--tag", "role=web", "--tag", "stage=staging"],
+        ["--tag", "role=web,stage=staging"],
+    ]
+    async with member_and_commands(unpack(version, tmp_path), ROOT, socket_folder, *options) as run:
+        for tags in half_matching:
+            assert await run("ask", *tags, "restart") == (1, "")
+            assert await run("owners", "key", *tags) == (1, "")
+        assert not restarted.exists()
+
+        assert await run("owners", "key", *TAGS) == (0, "a\n")
+        await decoded(run, "ask", "--tag", "role=web", "restart")
+        assert restarted.exists()
