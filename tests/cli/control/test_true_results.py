@@ -242,3 +242,24 @@ async def test_a_request_with_incomplete_tags_calls_nobody(a, socket_folder, wor
     response = await send_request(socket_folder / "a.sock", "ask-tagged", "greet", b"", 60, *words)
     assert response.rows == ()
     assert "knows no request" in response.error
+
+
+@pytest.mark.parametrize(
+    ("line", "reason"),
+    [
+        ("owners key --tag= --tag role=web", "is empty"),
+        ("jobs run report --tag= --tag role=web", "is empty"),
+        ("ask --tag role=db,role=web greet", "names a tag twice"),
+        ("shared set a\udcff 1", "not valid Unicode"),
+    ],
+)
+async def test_an_argument_that_would_be_dropped_or_altered_is_refused(a, line, reason):
+    done = await typed(line)
+    assert (done.exit_code, done.stdout) == (2, "")
+    assert reason in done.stderr
+
+
+async def test_owners_says_why_it_prints_nobody(a):
+    done = await typed("owners key --tag role=none")
+    assert (done.exit_code, done.stdout) == (1, "")
+    assert "no active member matches" in done.stderr

@@ -28,7 +28,16 @@ rejected as bad input, because they would not fit a request of ``ask``.
 def tag_option(about: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     """Return a decorator that adds ``--tag`` to a command, as its argument ``wanted``."""
     text = f"{about} Repeat it to require several tags."
-    return click.option("--tag", "wanted", multiple=True, metavar="NAME[=VALUE]", help=text)
+    return click.option(
+        "--tag", "wanted", multiple=True, metavar="NAME[=VALUE]", callback=_check_filled, help=text
+    )
+
+
+def _check_filled(_: click.Context, __: click.Parameter, tags: tuple[str, ...]) -> tuple[str, ...]:
+    """Refuse an empty tag among several, as from a shell variable that is not set."""
+    if "" in tags and any(tags):
+        raise click.BadParameter("one of several tags is empty")
+    return tags
 
 
 def read_conditions(options: Iterable[str], is_in_use: Callable[[str], bool]) -> list[str]:
@@ -40,13 +49,16 @@ def read_conditions(options: Iterable[str], is_in_use: Callable[[str], bool]) ->
             unless there is a tag ``a`` with the value ``1,b=2``.
 
     Raises:
-        BadInputError: There are too many conditions.
+        BadInputError: There are too many conditions, or one option names a tag twice.
     """
     by_name: dict[str, str] = {}
     for option in options:
         conditions = split_tags(option)
         if conditions != [option] and is_in_use(option):
             conditions = [option]
+        names = {condition.partition("=")[0] for condition in conditions}
+        if len(names) < len(conditions):  # "role=db,role=web" means either, and not the last
+            raise BadInputError(f"--tag {option!r} names a tag twice; run the command for each")
         for condition in conditions:
             name, equals, _ = condition.partition("=")
             if equals or name not in by_name:  # "role" must not widen an earlier "role=web"
