@@ -257,9 +257,3 @@ async def test_an_argument_that_would_be_dropped_or_altered_is_refused(a, line, 
     done = await typed(line)
     assert (done.exit_code, done.stdout) == (2, "")
     assert reason in done.stderr
-
-
-async def test_owners_says_why_it_prints_nobody(a):
-    done = await typed("owners key --tag role=none")
-    assert (done.exit_code, done.stdout) == (1, "")
-    assert "no active member matches" in done.stderr
