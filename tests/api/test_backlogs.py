@@ -56,7 +56,7 @@ def work(monkeypatch):
 
 @pytest.fixture
 def real_time(monkeypatch):
-    monkeypatch.setattr(time_slice, "_is_time_virtual", lambda: False)
+    monkeypatch.setattr(time_slice, "is_time_virtual", lambda: False)
 
 
 def play(kind, scene):

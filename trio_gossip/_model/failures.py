@@ -75,6 +75,10 @@ class Outcome(IntEnum):
     """From the caller: the payload is the number of bytes that a stream's reader has taken."""
     CUT = 8
     """The member has ended a streaming call, because its drain has run out of time."""
+    STAMPS = 9
+    """From the caller: the payload holds the deadlines of requests that follow."""
+    SENT_BACK = 10
+    """The call was too late to start. A caller that still waits repeats its request."""
 
 
 @exported_from("trio_gossip")

@@ -25,7 +25,8 @@ class VirtualClock(trio.abc.Clock):
     """The base class of a clock on which work takes no time, as on trio's ``MockClock``."""
 
 
-def _is_time_virtual() -> bool:
+def is_time_virtual() -> bool:
+    """Return whether this thread runs trio with a clock on which work takes no time."""
     if not trio.lowlevel.in_trio_run():
         return False
     clock = trio.lowlevel.current_clock()
@@ -37,7 +38,7 @@ def _is_time_virtual() -> bool:
 
 def slice_seconds() -> float:
     """Return the length of a slice in this thread's loop, for work that contains no checkpoint."""
-    return math.inf if _is_time_virtual() else SLICE_SECONDS
+    return math.inf if is_time_virtual() else SLICE_SECONDS
 
 
 def _call_soon(callback: Callable[[], None]) -> None:
@@ -72,7 +73,7 @@ class TimeSlice:
         if monotonic() < self.check_at:
             return False
         self.check_at = monotonic() + SLICE_SECONDS / 2
-        if _is_time_virtual():
+        if is_time_virtual():
             return False
         if self._is_turn_owed:
             self._is_turn_owed = False  # a loop that has been closed never runs the callback

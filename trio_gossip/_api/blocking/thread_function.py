@@ -14,7 +14,13 @@ from trio_gossip._process.django_caches import call_with_own_caches
 from trio_gossip._process.django_connections import releasing_connections
 from trio_gossip._process.worker_threads import LinkToRun
 from trio_gossip._runtime.rpc.foreign import ForeignCall, ForeignFunction, as_exception
-from trio_gossip._runtime.rpc.handler_context import RUNNING, Variables, keep_slot, set_variables
+from trio_gossip._runtime.rpc.handler_context import (
+    RUNNING,
+    Variables,
+    check_before_start,
+    keep_slot,
+    set_variables,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -154,6 +160,7 @@ class _ThreadCall(ForeignCall):
         self._link.detach()
 
     def _call_function(self) -> Any:
+        check_before_start()
         function = self._owner.function
         set_variables(self._owner.variables)
         with releasing_connections():

@@ -57,6 +57,17 @@ def enter_call(call: ServedCall) -> None:
     NESTING.set(min(depth_of(call.number) + 1, DEPTH_MAX))
 
 
+def check_before_start() -> None:
+    """Raise if the current call has become too late while it waited for its loop or thread."""
+    call = _CALL.get()
+    if call is None or call.before_start is None:
+        return
+    check = call.before_start
+    # Whatever the handler starts inherits this context, and must not send the running call back.
+    call.before_start = None
+    check(call)
+
+
 def current_caller() -> str:
     """Return the name of the member whose call the current handler serves.
 
