@@ -1,5 +1,6 @@
 """Both ends of the RPC protocol: two callers and one server, with and without forged bytes."""
 
+import math
 import operator
 from collections import Counter
 from functools import partial
@@ -13,6 +14,7 @@ from trio_gossip.codec import messages as wire
 from trio_gossip.services._rpc.caller import Caller
 from trio_gossip.services._rpc.channel import (
     DEPTH_SHIFT,
+    STAMPS_MARK,
     STREAM_BIT,
     STREAMS_MARK,
     TRANSFERS_MAX,
@@ -26,6 +28,7 @@ PAYLOAD_MAX = 50_000
 SIZES = (8, 100, 16_384, 16_385, 40_000, PAYLOAD_MAX)
 LIMITS = {"one": 1, "many": 8, "yields": 4}
 NAMES = ("one", "many", "many", "none")
+TIMEOUTS = (math.inf, 0, 2, 8)
 CALL, CANCEL, FINISH, DELIVER, DRAIN, BREAK, FORGE, GARBLE = range(8)
 
 
@@ -37,6 +40,21 @@ def is_paused(call):
     return call.outlet and not (call.outlet.is_closed or call.outlet.is_ready())
 
 
+class Client(Caller):
+    """A caller that sends deadlines, by the world's clock."""
+
+    def __init__(self, world):
+        super().__init__("server", 1, PAYLOAD_MAX, lambda _: None)
+        self.world = world
+
+    def on_sent_back(self, frame):
+        self.send_again(frame, self.world.now)
+
+    def data_to_send(self):
+        self.complete_stamps(self.world.now)
+        return super().data_to_send()
+
+
 class Server(Responder):
     """A server whose handlers run until the fuzzer ends them."""
 
@@ -44,6 +62,20 @@ class Server(Responder):
         super().__init__(link.world.slots, "caller", 1)
         self.link = link
         self.running = []
+
+    def on_stamps(self, frame):
+        self.keep_stamps(frame, self.link.world.now)
+
+    def send_back_if_late(self, call):
+        """Judge a call as if its handler had yet to start, and return whether it was sent back."""
+        if call.stamp is None or call.outlet:  # a stream may have items already
+            return False
+        verdict = self.judge(call.stamp, call.handler, self.link.world.now)
+        if verdict is None:
+            return False
+        self.link.started[call.number] -= 1
+        self.finish(call, Outcome.SENT_BACK, verdict.value)
+        return True
 
     def start(self, call, request):
         assert not self.is_dismissed, "a call was started after the refusal"
@@ -61,7 +93,7 @@ class Link:
     def __init__(self, world):
         self.world = world
         self.is_honest = True
-        self.caller = Caller("server", 1, PAYLOAD_MAX, lambda _: None)
+        self.caller = Client(world)
         self.server = Server(self)
         self.flight = {self.caller: bytearray(), self.server: bytearray()}
         self.started = Counter()
@@ -70,16 +102,18 @@ class Link:
         world.slots.connections[self.server] = None
         self.streams = {}  # by number: the inlet, and the items that were put but not taken
         self.server.marks_streams = True
-        self.server.send(wire.ServiceAnswer(encode_life(1) + STREAMS_MARK))
+        self.server.send(wire.ServiceAnswer(encode_life(1) + STREAMS_MARK + STAMPS_MARK))
 
-    def call(self, name, size, depth, how):
+    def call(self, name, size, depth, how, timeout=math.inf):
         bit = STREAM_BIT * (name == "yields")
         number = next(n for n in self.world.serials if n & STREAM_BIT == bit) | depth << DEPTH_SHIFT
         inlet = Inlet(operator.call, PAYLOAD_MAX) if bit else None
         claim = (None, None, lambda: True, lambda: False)[how]
         on_done = partial(self.done, number)
         if not self.caller.is_draining:
-            self.caller.call(number, name, payload_of(number, size), on_done, claim, inlet=inlet)
+            payload = payload_of(number, size)
+            times = {"now": self.world.now, "deadline": self.world.now + timeout}
+            self.caller.call(number, name, payload, on_done, claim, inlet=inlet, **times)
             self.open.add(number)
             if inlet:
                 self.streams[number] = inlet, []
@@ -115,6 +149,9 @@ class Link:
     def finish(self, which, size):
         if running := [call for call in self.server.running if not is_paused(call)]:
             self.server.running.remove(call := running[which % len(running)])
+            if self.server.send_back_if_late(call):
+                return
+            self.world.now += 1
             self.server.finish(call, Outcome.ANSWERED, payload_of(call.number, size))
 
     def deliver(self, *, to_server, size=1 << 20):
@@ -166,6 +203,7 @@ class Link:
 
 class World:
     def __init__(self):
+        self.now = 0  # each handler takes a second
         self.serials, self.items = count(1), count()
         self.slots = Slots(PAYLOAD_MAX, lambda _: None)
         self.slots.by_name = {name: Handler(print, limit) for name, limit in LIMITS.items()}
@@ -221,6 +259,8 @@ def forged_frame(kind, number, value, rest):
         wire.Refusal(value, "no"),
         wire.ServiceAnswer(rest),
         wire.MessageAck(),
+        wire.Answer(number, Outcome.STAMPS, rest),
+        wire.Answer(number, Outcome.SENT_BACK, rest),
     )
     return CODEC.encode_frame(frames[kind % len(frames)])
 
@@ -239,7 +279,7 @@ def rpc_calls(data):
             link = world.links[op >> 3 & 1]
             if action == CALL:
                 name = "yields" if a & 4 else NAMES[a & 3]
-                link.call(name, SIZES[b % len(SIZES)], c >> 2 & 1, c & 3)
+                link.call(name, SIZES[b % len(SIZES)], c >> 2 & 1, c & 3, TIMEOUTS[c >> 3 & 3])
             elif action == CANCEL:
                 link.cancel(a)
             elif action == FINISH and c & 1:

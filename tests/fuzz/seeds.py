@@ -293,6 +293,11 @@ def _rpc_calls():
     for kind in range(8):
         forged = (step(rpc.FORGE | way, bytes((kind, 1, 1))) for way in (0, 16))
         yield f"forged{kind}", back + step(rpc.CALL, b"\1\4\0") + b"".join(forged)
+    stamped = back + step(rpc.CALL | 7 << 5, b"\1\0\x10") + there
+    yield "expired", stamped + step(rpc.FINISH | 7 << 5) + back + there
+    yield "forged_stamps", stamped + step(rpc.FORGE | 16, b"\x08\4\0" + bytes(32))
+    for verdict in ("expired", "shed"):
+        yield f"forged_{verdict}", stamped + step(rpc.FORGE, b"\x09\4\0" + verdict.encode())
 
 
 SEEDS = {
