@@ -32,6 +32,20 @@ async def call_many(cluster, tag, count, request, response):
     return results
 
 
+async def call_with_timeouts(cluster, name, count):
+    """Make concurrent calls that have a timeout, and return their responses in order."""
+    await cluster.wait_member(name)
+    responses = []
+
+    async def call(number):
+        responses.append(int(await cluster.ask(name, "echo", b"%d" % number, timeout=60)))
+
+    async with trio.open_nursery() as nursery:
+        for number in range(int(count)):
+            nursery.start_soon(call, number)
+    return sorted(responses)
+
+
 async def call_once(cluster, name):
     """Call a member, and return the response or the error as text."""
     await cluster.wait_member(name)
@@ -69,6 +83,10 @@ async def main(name, *seeds):
             await trio.sleep(0.005)
             return name.encode().ljust(int(question.payload[:20]))
 
+        @cluster.answers("echo")
+        async def echo(question):
+            return question.payload
+
         cluster.update_tags({"name": name, "role": name.rstrip("0123456789")})
         events = cluster.events()
         await cluster.join(seeds)
@@ -79,6 +97,8 @@ async def main(name, *seeds):
                     result = await send_many(cluster, *arguments)
                 case ["ask", member]:
                     result = await call_once(cluster, member)
+                case ["timed", *arguments]:
+                    result = await call_with_timeouts(cluster, *arguments)
                 case ["read", count]:
                     result = await read_many(events, count)
                 case arguments:

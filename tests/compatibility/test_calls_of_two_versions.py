@@ -25,6 +25,7 @@ def versions(tmp_path_factory):
     return {
         "old": unpack(WITHOUT_FLOW_CONTROL, tmp_path_factory.mktemp("old")),
         "0.7": unpack("0.7", tmp_path_factory.mktemp("released")),
+        "0.13": unpack("0.13", tmp_path_factory.mktemp("without_deadlines")),
         "new": ROOT,
     }
 
@@ -105,6 +106,13 @@ def test_an_owner_that_is_catching_up_is_passed_over_only_if_both_sides_are_upgr
     assert command(caller, "call", "owner") == ["owner"]
     command(owner, "hold")
     assert command(caller, "call", "owner") == [expected]
+
+
+def test_concurrent_calls_with_timeouts_pass_between_versions(start):
+    members = {name: start(name, name) for name in ("0.13", "new")}
+    for caller, server in (("0.13", "new"), ("new", "0.13")):
+        for _ in range(2):  # before the server has accepted the connection, and afterwards
+            assert command(members[caller], "timed", server, 50) == list(range(50))
 
 
 def test_reliable_messages_pass_between_versions(start):

@@ -1,0 +1,228 @@
+"""A server sends late calls back unstarted. The test plays the caller, and sets the real clock."""
+
+import asyncio
+import gc
+import threading
+import weakref
+from contextvars import Context
+from unittest.mock import Mock
+
+import pytest
+import trio
+from trio.testing import wait_all_tasks_blocked
+
+from tests.runtime.rpc.hosts import LoneHost, Peer, begin
+from tests.runtime.rpc.scripts import hang
+from tests.spans import record_spans
+from trio_gossip._api.blocking.loop_function import LoopFunction
+from trio_gossip._api.blocking.thread_function import ThreadFunction
+from trio_gossip._model.failures import Outcome
+from trio_gossip._runtime.readiness import Readiness
+from trio_gossip._runtime.rpc import server as server_module
+from trio_gossip._runtime.rpc.handler_context import check_before_start, enter_call
+from trio_gossip._runtime.rpc.server import ANSWERS_DEFAULT, RpcServer
+from trio_gossip.codec.messages import Answer, Ask, Withdraw
+from trio_gossip.services._rpc.channel import (
+    CHOICE_MARK,
+    SECOND_MARK_AT,
+    STAMPS_MARK,
+    STREAMS_MARK,
+    encode_life,
+)
+from trio_gossip.services._rpc.stamps import StampFrame, pack_stamp
+
+TIMEOUT = 10
+ANSWERED = (Outcome.ANSWERED, b"")
+EXPIRED = (Outcome.SENT_BACK, b"expired")
+SHED = (Outcome.SENT_BACK, b"shed")
+
+on_trio = pytest.mark.parametrize("kind", ["trio"])
+on_each_kind = pytest.mark.parametrize("kind", ["trio", "asyncio", "threads"])
+
+
+class Stage(LoneHost):
+    """A server with one connection, whose ends agree about the time."""
+
+    def __init__(self, nursery):
+        super().__init__(nursery)
+        self.now = 100.0
+        self.runs = 0
+        self.on_run = lambda: None
+        self.server = RpcServer(self, Readiness(self), self.draining)
+        self.peer = Peer(nursery)
+        self._number = 0
+        self._counted = trio.lowlevel.ParkingLot()
+
+    def bump(self, counter, by=1):
+        super().bump(counter, by)
+        self._counted.unpark_all()
+
+    def work(self, _question):
+        self.runs += 1
+        self.on_run()
+
+    async def async_work(self, question):
+        self.work(question)
+
+    async def call(self, *, waited, name="work", is_withdrawn=False):
+        """Deliver a request that was sent ``waited`` seconds ago, and return the response."""
+        self._number += 8  # the low bits are flags
+        number = self._number
+        sent_at = self.now - waited
+        stamps = StampFrame(0, number, [pack_stamp(number, sent_at, sent_at + TIMEOUT)])
+        frames = [stamps.complete(self.now), Ask(number, name, b"")]
+        if is_withdrawn:
+            frames.append(Withdraw(number))
+        await self.peer.send(*frames)
+        with trio.fail_after(60):
+            while any(connection.calls for connection in self.server.connections):
+                await self._counted.park()
+        await wait_all_tasks_blocked()
+        answers = (frame for frame in self.peer.frames if isinstance(frame, Answer))
+        return {frame.number: (frame.outcome, frame.payload) for frame in answers}.get(number)
+
+    async def start_late_calls(self):
+        for waited in (6, 7, 8, 9):
+            assert await self.call(waited=waited) == ANSWERED
+            self.now += 1
+
+    async def overload(self):
+        await self.start_late_calls()
+        assert await self.call(waited=11) == EXPIRED
+
+
+@pytest.fixture
+def loop():
+    loop = asyncio.new_event_loop()
+    thread = threading.Thread(target=loop.run_forever)
+    thread.start()
+    yield loop
+    loop.call_soon_threadsafe(loop.stop)
+    thread.join()
+    loop.close()
+
+
+@pytest.fixture
+async def stage(nursery, monkeypatch, loop, kind):
+    stage = Stage(nursery)
+    monkeypatch.setattr(server_module, "monotonic", lambda: stage.now)
+    post = trio.lowlevel.current_trio_token().run_sync_soon
+    to_loop = loop.call_soon_threadsafe
+    handlers = {
+        "trio": stage.async_work,
+        "asyncio": LoopFunction(
+            stage.async_work, (), loop, to_loop, post, lambda: False, is_handler=True
+        ),
+        "threads": ThreadFunction(stage.work, (), post),
+    }
+    stage.server.add("work", handlers[kind], ANSWERS_DEFAULT)
+    stage.server.add("limited", handlers[kind], ANSWERS_DEFAULT - 1)
+    opening = encode_life(1) + CHOICE_MARK + STREAMS_MARK
+    await begin(nursery, stage.server.serve, "b", opening, stage.peer.stream)
+    return stage
+
+
+@on_trio
+async def test_the_acceptance_asks_for_deadlines(stage):
+    assert stage.peer.frames[0].payload[SECOND_MARK_AT] == STAMPS_MARK
+
+
+@on_each_kind
+async def test_an_expired_call_is_counted_and_not_started(stage):
+    with record_spans() as spans:
+        assert await stage.call(waited=11) == EXPIRED
+    assert stage.runs == 0
+    assert stage.counters == {"asked_sent_back": 1}
+    assert spans.errors() == {}
+    assert await stage.call(waited=9) == ANSWERED
+    assert stage.runs == 1
+
+
+@on_each_kind
+async def test_a_running_call_is_not_sent_back_by_code_that_inherits_its_context(stage):
+    def outlast_deadline():
+        stage.now += TIMEOUT
+        check_before_start()
+
+    stage.on_run = outlast_deadline
+    assert await stage.call(waited=1) == ANSWERED
+
+
+@on_each_kind
+async def test_a_handler_with_a_small_limit_gives_back_only_expired_calls(stage):
+    await stage.overload()
+    assert await stage.call(waited=6) == SHED
+    assert await stage.call(waited=6, name="limited") == ANSWERED
+    assert await stage.call(waited=11, name="limited") == EXPIRED
+
+
+@on_each_kind
+async def test_the_warning_needs_a_shed_call_with_much_time_left(stage):
+    await stage.overload()
+    assert await stage.call(waited=9) == SHED
+    assert stage.counters["overloaded work"] == 0
+    assert await stage.call(waited=6) == SHED
+    assert stage.counters["overloaded work"] == 1
+
+
+@on_each_kind
+async def test_a_pause_is_no_overload(stage):
+    responses = [await stage.call(waited=waited) for waited in (12, 11, 9, 6)]
+    assert responses == [EXPIRED, EXPIRED, ANSWERED, ANSWERED]
+    assert stage.counters["overloaded work"] == 0
+
+
+@on_trio
+async def test_a_withdrawn_call_reveals_an_overload(stage):
+    await stage.start_late_calls()
+    assert await stage.call(waited=11, is_withdrawn=True) is None
+    assert await stage.call(waited=6) == SHED
+
+
+@on_trio
+async def test_responses_are_batched_again_only_after_an_overload(stage):
+    await stage.overload()
+    stage.server.add("hang", hang, 2)
+    await stage.peer.send(Ask(800, "hang", b""), Ask(808, "hang", b""))
+    [connection] = stage.server.connections
+    assert not connection.expects_more
+    stage.now += TIMEOUT + 1
+    assert connection.expects_more
+
+
+@pytest.mark.parametrize("kind", ["asyncio", "threads"])
+async def test_a_request_that_is_sent_back_is_freed_without_the_collector(stage, monkeypatch):
+    freed = threading.Event()
+
+    class WatchedQuestion:
+        def __init__(self, *_):
+            weakref.finalize(self, freed.set)
+
+    monkeypatch.setattr(server_module, "Question", WatchedQuestion)
+    gc.disable()
+    try:
+        assert await stage.call(waited=11) == EXPIRED
+        assert await trio.to_thread.run_sync(freed.wait, 10)
+    finally:
+        gc.enable()
+
+
+def test_a_call_that_is_withdrawn_before_its_first_step_on_asyncio_is_still_judged():
+    check = Mock()
+    handler = Mock()
+    context = Context()
+    context.run(enter_call, Mock(number=8, span=None, before_start=check))
+
+    async def main():
+        posted = []
+        loop = asyncio.get_running_loop()
+        function = LoopFunction(handler, (), loop, posted.append, Mock(), Mock(), is_handler=True)
+        function.start(context, Mock()).cancel()
+        create_task, cancel_task = posted
+        create_task()
+        await asyncio.sleep(0)
+        cancel_task()
+
+    asyncio.run(main())
+    check.assert_called_once()
+    handler.assert_not_called()
