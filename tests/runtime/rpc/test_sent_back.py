@@ -88,7 +88,7 @@ class Stage(LoneHost):
 
     async def overload(self):
         await self.start_late_calls()
-        assert await self.call(waited=11) == EXPIRED
+        assert await self.call(waited=10.5) == EXPIRED
 
 
 @pytest.fixture
@@ -175,7 +175,7 @@ async def test_a_pause_is_no_overload(stage):
 @on_trio
 async def test_a_withdrawn_call_reveals_an_overload(stage):
     await stage.start_late_calls()
-    assert await stage.call(waited=11, is_withdrawn=True) is None
+    assert await stage.call(waited=10.5, is_withdrawn=True) is None
     assert await stage.call(waited=6) == SHED
 
 
