@@ -192,3 +192,21 @@ def test_a_full_link_gets_few_second_copies_and_proves_no_overload(gossip_seed):
 def test_only_a_clock_that_falls_a_timeout_behind_is_misread(gossip_seed, drift, is_misread):
     queue = Queue(gossip_seed, rate=50).run(drift=drift)
     assert bool(queue.expired_early) == is_misread
+
+
+def test_a_pause_is_no_overload_although_a_younger_call_starts_first():
+    lateness = Lateness()
+    for resumed_at in (10.0, 20.0):
+        younger = Stamp(resumed_at - 0.9, resumed_at + 0.1)
+        older = Stamp(resumed_at - 1.2, resumed_at - 0.2)
+        assert lateness.judge(younger, resumed_at, may_shed=True) is None
+        assert lateness.judge(older, resumed_at, may_shed=True) is Verdict.EXPIRED
+        assert not lateness.is_overloaded(resumed_at)
+
+
+def test_a_backlog_is_an_overload_although_a_younger_call_starts_first():
+    lateness = Lateness()
+    assert lateness.judge(Stamp(0.0, 1.0), 0.9, may_shed=True) is None
+    assert lateness.judge(Stamp(0.3, 1.3), 1.2, may_shed=True) is None
+    assert lateness.judge(Stamp(0.1, 1.1), 1.2, may_shed=True) is Verdict.EXPIRED
+    assert lateness.is_overloaded(1.2)

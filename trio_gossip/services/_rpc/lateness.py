@@ -62,14 +62,14 @@ class _Overload:
 class Lateness:
     """The judge of the stamped calls of one connection.
 
-    Handlers' threads call :meth:`judge` without a lock. Each change is a single assignment, so a
-    race can only alter which calls are shed.
+    Handlers' threads call :meth:`judge` without a lock. A race can only alter which calls are shed.
     """
 
     def __init__(self) -> None:
         self._clock_offset = math.inf
-        self._started_late_at = -math.inf
-        """When a call last started with less than half of its timeout left."""
+        self._first_late_start = -math.inf
+        self._last_late_start = -math.inf
+        """The latest period in which calls started with less than half of their timeout left."""
         self._overload: _Overload | None = None
         """The latest overload, which may be over."""
 
@@ -92,14 +92,24 @@ class Lateness:
             return Verdict.SHED
         seconds_waited = now - stamp.sent_at
         if seconds_waited > seconds_left:
-            self._started_late_at = now
+            self._on_late_start(stamp, now)
         return None
+
+    def _on_late_start(self, stamp: Stamp, now: float) -> None:
+        is_new_backlog = self._last_late_start < stamp.sent_at
+        if is_new_backlog:
+            self._first_late_start = now
+        self._last_late_start = now
 
     def _on_expired(self, stamp: Stamp, now: float) -> None:
         """Begin an overload if a backlog has made this call expire."""
         # Calls also expire in a pause or an outage, but then no handler starts while they wait.
-        waited_behind_late_calls = self._started_late_at > stamp.sent_at
+        waited_behind_late_calls = self._last_late_start > stamp.sent_at
         if not waited_behind_late_calls:
+            return
+        # After a pause, trio may start a younger call before it comes to those that have expired.
+        had_expired_before_them = stamp.deadline < self._first_late_start
+        if had_expired_before_them:
             return
         # An impatient call must not replace the overload of a surge with a longer timeout.
         overload = _Overload(now, stamp.timeout)

@@ -14,7 +14,7 @@ from trio_gossip.codec import DecodeError
 from trio_gossip.codec.messages import Answer
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
 STAMPS_PER_FRAME: Final = 256
 """Maximum number of calls whose deadlines share a frame. Further calls get another frame."""
@@ -24,6 +24,9 @@ _WRITTEN_AT: Final = Struct("!d")
 
 _STAMP: Final = Struct("!Qdd")
 """A call's number, the time at which its request was queued, and its deadline."""
+
+pack_stamp: Final[Callable[[int, float, float], bytes]] = _STAMP.pack
+"""Encode the stamp of one call from those three values."""
 
 
 class StampFrame(NamedTuple):
@@ -42,11 +45,6 @@ class StampFrame(NamedTuple):
     def complete(self, now: float) -> Answer:
         """Return the frame, for a batch that is written now."""
         return Answer(self.number, Outcome.STAMPS, _WRITTEN_AT.pack(now) + b"".join(self.stamps))
-
-
-def pack_stamp(number: int, sent_at: float, deadline: float) -> bytes:
-    """Encode the stamp of one call."""
-    return _STAMP.pack(number, sent_at, deadline)
 
 
 def unpack_stamps(frame: Answer) -> tuple[float, Iterator[tuple[int, float, float]]]:
