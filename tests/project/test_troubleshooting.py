@@ -1,6 +1,7 @@
 """Each log line that the troubleshooting page quotes is provoked here, and compared."""
 
 import asyncio
+import logging
 import re
 import threading
 from contextlib import nullcontext, suppress
@@ -15,7 +16,9 @@ from trio.testing import MockClock
 from tests.control_groups import MIB, Machine
 from tests.project.files import ROOT
 from tests.runtime.finding.site import HOSTS, WRONG_KEY, open_site
+from tests.runtime.rpc.late_calls import Stage
 from trio_gossip import Config, GossipError, JoinError, Keyring, open_cluster, open_member
+from trio_gossip._runtime.rpc import server as rpc_server
 from trio_gossip.testing import AsyncioNetwork, GossipNetwork
 from trio_gossip_transports import MemoryNetwork
 
@@ -296,6 +299,18 @@ async def a_container_fills(folder):
             await trio.sleep(3)
 
 
+async def a_server_is_overloaded():
+    async with trio.open_nursery() as nursery:
+        stage = Stage(nursery)
+        stage.remark = lambda remark: logging.getLogger("trio_gossip").warning(remark.text)
+        stage.server.add("work", stage.async_work, rpc_server.ANSWERS_DEFAULT)
+        with patch.object(rpc_server, "monotonic", lambda: stage.now):
+            await stage.connect()
+            await stage.overload()
+            await stage.call(waited=6)
+        nursery.cancel_scope.cancel()
+
+
 def without_numbers(text):
     return re.sub(r"\d+", "0", text)
 
@@ -315,6 +330,7 @@ def test_the_page_quotes_real_log_lines(caplog, tmp_path):
     trio.run(a_member_crashes_while_it_is_cancelled, clock=MockClock(autojump_threshold=0))
     trio.run(a_container_fills, tmp_path, clock=MockClock(autojump_threshold=0))
     trio.run(joins_fail)
+    trio.run(a_server_is_overloaded)
     logged = tuple(map(without_numbers, caplog.messages))
     missing = [q for q in QUOTED if not any(e.startswith(without_numbers(q)) for e in logged)]
     assert len(QUOTED) > 15

@@ -9,86 +9,23 @@ from unittest.mock import Mock
 
 import pytest
 import trio
-from trio.testing import wait_all_tasks_blocked
 
-from tests.runtime.rpc.hosts import LoneHost, Peer, begin
+from tests.runtime.rpc.late_calls import ANSWERED, EXPIRED, SHED, TIMEOUT, Stage
 from tests.runtime.rpc.scripts import hang
 from tests.spans import record_spans
 from trio_gossip._api.blocking.loop_function import LoopFunction
 from trio_gossip._api.blocking.thread_function import ThreadFunction
-from trio_gossip._model.failures import Outcome
-from trio_gossip._runtime.readiness import Readiness
 from trio_gossip._runtime.rpc import server as server_module
 from trio_gossip._runtime.rpc.handler_context import check_before_start, enter_call
-from trio_gossip._runtime.rpc.server import ANSWERS_DEFAULT, RpcServer
-from trio_gossip.codec.messages import Answer, Ask, Withdraw
+from trio_gossip._runtime.rpc.server import ANSWERS_DEFAULT
+from trio_gossip.codec.messages import Ask
 from trio_gossip.services._rpc.channel import (
-    CHOICE_MARK,
     SECOND_MARK_AT,
     STAMPS_MARK,
-    STREAMS_MARK,
-    encode_life,
 )
-from trio_gossip.services._rpc.stamps import StampFrame, pack_stamp
-
-TIMEOUT = 10
-ANSWERED = (Outcome.ANSWERED, b"")
-EXPIRED = (Outcome.SENT_BACK, b"expired")
-SHED = (Outcome.SENT_BACK, b"shed")
 
 on_trio = pytest.mark.parametrize("kind", ["trio"])
 on_each_kind = pytest.mark.parametrize("kind", ["trio", "asyncio", "threads"])
-
-
-class Stage(LoneHost):
-    """A server with one connection, whose ends agree about the time."""
-
-    def __init__(self, nursery):
-        super().__init__(nursery)
-        self.now = 100.0
-        self.runs = 0
-        self.on_run = lambda: None
-        self.server = RpcServer(self, Readiness(self), self.draining)
-        self.peer = Peer(nursery)
-        self._number = 0
-        self._counted = trio.lowlevel.ParkingLot()
-
-    def bump(self, counter, by=1):
-        super().bump(counter, by)
-        self._counted.unpark_all()
-
-    def work(self, _question):
-        self.runs += 1
-        self.on_run()
-
-    async def async_work(self, question):
-        self.work(question)
-
-    async def call(self, *, waited, name="work", is_withdrawn=False):
-        """Deliver a request that was sent ``waited`` seconds ago, and return the response."""
-        self._number += 8  # the low bits are flags
-        number = self._number
-        sent_at = self.now - waited
-        stamps = StampFrame(0, number, [pack_stamp(number, sent_at, sent_at + TIMEOUT)])
-        frames = [stamps.complete(self.now), Ask(number, name, b"")]
-        if is_withdrawn:
-            frames.append(Withdraw(number))
-        await self.peer.send(*frames)
-        with trio.fail_after(60):
-            while any(connection.calls for connection in self.server.connections):
-                await self._counted.park()
-        await wait_all_tasks_blocked()
-        answers = (frame for frame in self.peer.frames if isinstance(frame, Answer))
-        return {frame.number: (frame.outcome, frame.payload) for frame in answers}.get(number)
-
-    async def start_late_calls(self):
-        for waited in (6, 7, 8, 9):
-            assert await self.call(waited=waited) == ANSWERED
-            self.now += 1
-
-    async def overload(self):
-        await self.start_late_calls()
-        assert await self.call(waited=10.5) == EXPIRED
 
 
 @pytest.fixture
@@ -117,8 +54,7 @@ async def stage(nursery, monkeypatch, loop, kind):
     }
     stage.server.add("work", handlers[kind], ANSWERS_DEFAULT)
     stage.server.add("limited", handlers[kind], ANSWERS_DEFAULT - 1)
-    opening = encode_life(1) + CHOICE_MARK + STREAMS_MARK
-    await begin(nursery, stage.server.serve, "b", opening, stage.peer.stream)
+    await stage.connect()
     return stage
 
 

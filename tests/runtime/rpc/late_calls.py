@@ -1,0 +1,76 @@
+"""A server, and a scripted caller whose requests have waited for as long as the test says."""
+
+import trio
+from trio.testing import wait_all_tasks_blocked
+
+from tests.runtime.rpc.hosts import LoneHost, Peer, begin
+from trio_gossip._model.failures import Outcome
+from trio_gossip._runtime.readiness import Readiness
+from trio_gossip._runtime.rpc.server import RpcServer
+from trio_gossip.codec.messages import Answer, Ask, Withdraw
+from trio_gossip.services._rpc.channel import (
+    CHOICE_MARK,
+    STREAMS_MARK,
+    encode_life,
+)
+from trio_gossip.services._rpc.stamps import StampFrame, pack_stamp
+
+TIMEOUT = 10
+ANSWERED = (Outcome.ANSWERED, b"")
+EXPIRED = (Outcome.SENT_BACK, b"expired")
+SHED = (Outcome.SENT_BACK, b"shed")
+
+
+class Stage(LoneHost):
+    """A server with one connection, whose ends agree about the time."""
+
+    def __init__(self, nursery):
+        super().__init__(nursery)
+        self.now = 100.0
+        self.runs = 0
+        self.on_run = lambda: None
+        self.server = RpcServer(self, Readiness(self), self.draining)
+        self.peer = Peer(nursery)
+        self._number = 0
+        self._counted = trio.lowlevel.ParkingLot()
+
+    def bump(self, counter, by=1):
+        super().bump(counter, by)
+        self._counted.unpark_all()
+
+    def work(self, _question):
+        self.runs += 1
+        self.on_run()
+
+    async def async_work(self, question):
+        self.work(question)
+
+    async def connect(self):
+        opening = encode_life(1) + CHOICE_MARK + STREAMS_MARK
+        await begin(self.nursery, self.server.serve, "b", opening, self.peer.stream)
+
+    async def call(self, *, waited, name="work", is_withdrawn=False):
+        """Deliver a request that was sent ``waited`` seconds ago, and return the response."""
+        self._number += 8  # the low bits are flags
+        number = self._number
+        sent_at = self.now - waited
+        stamps = StampFrame(0, number, [pack_stamp(number, sent_at, sent_at + TIMEOUT)])
+        frames = [stamps.complete(self.now), Ask(number, name, b"")]
+        if is_withdrawn:
+            frames.append(Withdraw(number))
+        await self.peer.send(*frames)
+        with trio.fail_after(60):
+            while any(connection.calls for connection in self.server.connections):
+                await self._counted.park()
+        await wait_all_tasks_blocked()
+        answers = (frame for frame in self.peer.frames if isinstance(frame, Answer))
+        return {frame.number: (frame.outcome, frame.payload) for frame in answers}.get(number)
+
+    async def start_late_calls(self):
+        for waited in (6, 7, 8, 9):
+            assert await self.call(waited=waited) == ANSWERED
+            self.now += 1
+
+    async def overload(self):
+        await self.start_late_calls()
+        assert await self.call(waited=10.5) == EXPIRED
