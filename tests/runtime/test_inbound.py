@@ -103,3 +103,42 @@ async def test_a_member_is_served_while_strangers_occupy_all_shared_connections(
             with pytest.raises(QuestionRefusedError, match="too many connections"):
                 await y._driver.rpc_client.ask(a.local, "wait", b"0")
             assert await b.ask("a", "wait", b"0") == b""
+
+
+def slots_with(**streams):
+    """Return slots in which each host has a number of talking streams, and then of silent ones."""
+    slots = InboundSlots()
+    for host, (talking, silent) in streams.items():
+        for number in range(talking + silent):
+            slots.acquire(host)
+            slots.add_silent(host, (host, number))
+        for number in range(talking):
+            slots.discard_silent(host, (host, number))
+    return slots
+
+
+def test_the_host_with_the_most_silent_streams_loses_its_oldest():
+    slots = slots_with(workers=(100, 1), stranger=(2, 30), other=(0, 20))
+    for newcomer in ("workers", "stranger", "other", "new"):
+        assert slots.choose_loser(newcomer, list) == "stranger"
+    assert slots.oldest_silent("stranger") == ("stranger", 2)
+
+
+def test_the_members_of_a_mass_join_do_not_evict_each_other():
+    slots = slots_with(**{f"host-{number}": (0, 1) for number in range(INBOUND_MAX)})
+    assert slots.choose_loser("new", list) == "new"
+    assert slots.oldest_silent("new") is None
+
+
+def test_workers_keep_their_reserved_slots_during_their_handshakes():
+    slots = slots_with(workers=(0, 100), stranger=(0, 30))
+    assert slots.choose_loser("new", lambda: members_on(["workers"], 40)) == "stranger"
+
+
+def test_no_host_exceeds_its_maximum_by_evicting_others():
+    slots = slots_with(greedy=(INBOUND_PER_HOST_MAX, 0), joining=(0, 5))
+    assert slots.choose_loser("greedy", list) == "greedy"
+
+
+def test_a_host_without_silent_streams_is_forgotten():
+    assert slots_with(host=(3, 0))._silent == {}

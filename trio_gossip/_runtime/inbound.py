@@ -9,17 +9,18 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from trio_gossip._model.members import Member
+    from trio_gossip.engine.outputs import ExchangeId
 
 INBOUND_MAX: Final = 256
 """Maximum number of inbound streams, besides those in the slots that are reserved for members.
-Further streams are closed immediately (``streams_rejected``).
+A further stream evicts a *silent* one, which has sent nothing, from the host that has the most of
+those. If that would be the new stream itself, it is closed. Both count as ``streams_rejected``.
 """
 
 INBOUND_PER_HOST_MAX: Final = 128
 """Maximum number of these streams from one host. A host also never gets more than the number of
-slots that remain free, so that a few hosts cannot occupy all slots. A further stream evicts that
-host's oldest stream that has sent nothing; if there is none, the new stream is closed
-(``streams_rejected``).
+slots that remain free, so that a few hosts cannot occupy all slots. A further stream evicts a
+silent one or is closed, as for ``INBOUND_MAX``.
 """
 
 RESERVED_PER_MEMBER: Final = 5
@@ -35,6 +36,11 @@ class InboundSlots:
     def __init__(self) -> None:
         self._open: Counter[str] = Counter()
         self._total = 0
+        self._silent: dict[str, dict[ExchangeId, None]] = {}
+        """Each host's streams that have sent nothing yet, oldest first.
+
+        With a keyring, whatever a stranger sends fails to decrypt, so all its streams are here.
+        """
         self._sources: dict[str, str] = {}
         """The host from which a member connects, if it advertises another one."""
         self._reserved: Counter[str] | None = None
@@ -57,13 +63,52 @@ class InboundSlots:
         # Usually the stream fits even without reservations, which saves a pass over all members.
         if _fits(self._open[host], self._total):
             return True
-        if self._reserved is None:
-            self._reserved = self._reserve(members())
-        if self._open[host] < self._reserved[host]:
+        reserved = self._reservations(members)
+        if self._open[host] < reserved[host]:
             return True
         # The streams beyond each host's reserved slots compete for the shared ones.
-        shared = self._open - self._reserved
+        shared = self._open - reserved
         return _fits(shared[host], shared.total())
+
+    def choose_loser(self, host: str, members: Callable[[], Sequence[Member]]) -> str:
+        """Return the host that loses a stream, because a new one of ``host`` has no slot."""
+        reserved = self._reservations(members)
+        if self._open[host] - reserved[host] >= INBOUND_PER_HOST_MAX:
+            return host
+
+        # The new stream is silent too, and its host loses a tie. Otherwise the members of a mass
+        # join would keep evicting each other in the middle of their handshakes.
+        loser = host
+        most_silent = len(self._silent.get(host, ())) + 1
+        for other, silent in self._silent.items():
+            # Many workers of one host may be connecting at once, in the slots reserved for them.
+            evictable = min(len(silent), self._open[other] - reserved[other])
+            if evictable > most_silent:
+                loser = other
+                most_silent = evictable
+        return loser
+
+    def add_silent(self, host: str, exchange: ExchangeId) -> None:
+        """Record a stream that has sent nothing yet."""
+        self._silent.setdefault(host, {})[exchange] = None
+
+    def discard_silent(self, host: str, exchange: ExchangeId) -> None:
+        """Record that a stream has sent something, or has ended."""
+        silent = self._silent.get(host)
+        if silent is None:
+            return
+        silent.pop(exchange, None)
+        if not silent:
+            del self._silent[host]
+
+    def oldest_silent(self, host: str) -> ExchangeId | None:
+        """Return a host's oldest stream that has sent nothing, if it has one."""
+        return next(iter(self._silent.get(host, ())), None)
+
+    def _reservations(self, members: Callable[[], Sequence[Member]]) -> Counter[str]:
+        if self._reserved is None:
+            self._reserved = self._reserve(members())
+        return self._reserved
 
     def _reserve(self, members: Sequence[Member]) -> Counter[str]:
         """Count the reserved slots of each host. A small cluster needs none."""
