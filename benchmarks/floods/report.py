@@ -80,8 +80,11 @@ def report(title: str, results: list[Result], *, is_sealed: bool) -> None:
     replays = [each for each in results if each.kind in REPLAYS]
     # Skip runs with invented members, since probes of those members always fail.
     probed = [_probed(each) for each in results if not each.invented]
+    # The mixed flood delays both the datagrams and the streams of a probe. Its target is only that
+    # nobody is declared failed.
+    suspicions = sum(result.suspected for result in results if result.kind != "mix")
     aims = [
-        Measure("false suspicions, seen by any member", "", [sum(e.suspected for e in results)], 0),
+        Measure("false suspicions, except in the mixed flood", "", [suspicions], 0),
         Measure("false failures, seen by any member", "", [sum(e.failed for e in results)], 0),
         Measure("pings to the flooded member, answered", "%", [_answered(e) for e in results]),
         Measure("probes answered, by any route", "%", probed, 100, at_least=True),
