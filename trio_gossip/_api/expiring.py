@@ -57,6 +57,7 @@ class ExpiringView(TypedShared[StateItem, Changes], ABC):
         self._driver = driver
         self._maps = driver.expiring
         self._name = name
+        self._map_name = name
         self._ttl = ttl
 
     def __repr__(self) -> str:
@@ -126,12 +127,12 @@ class ExpiringView(TypedShared[StateItem, Changes], ABC):
 
     def _check_prefix(self, prefix: str) -> None:
         self._check_read("prefix", prefix)
-        self._driver.wildcards.check("prefix", prefix)
+        self._driver.wildcards.check("prefix", prefix, self._name)
 
     def _items(self, prefix: str) -> list[StateItem]:
         self._check_prefix(prefix)
         items = self._maps.items(self._name, prefix)
-        return [StateItem(writer, key, value) for writer, key, value in items]
+        return [StateItem(writer, key, value)._in_map(self._name) for writer, key, value in items]
 
     def _delete(self, key: str) -> bool:
         check_text("key", key)

@@ -27,12 +27,14 @@ _ADVICE: Final = {
 logger = get_logger("trio_gossip.driver")
 
 
-def wildcard_warning(kind: NameKind, name: str) -> str | None:
+def wildcard_warning(kind: NameKind, name: str, map_name: str | None = None) -> str | None:
     """Return the text of the warning, or None if ``name`` needs none."""
     if kind == "tag" and not name:
         return "the empty tag is not a wildcard, and no member has it: pass {} to ask every member"
     if not name.endswith("*"):
         return None
+    if map_name is not None:  # the prefix may be a whole key of that expiring map
+        return f"the * in a {kind} for the map {map_name!r} is not a wildcard: {_ADVICE[kind]}"
     return f"the * in the {kind} {name!r:.300} is not a wildcard: {_ADVICE[kind]}"
 
 
@@ -42,9 +44,9 @@ class WildcardWarnings:
     def __init__(self) -> None:
         self._logged: set[str] = set()
 
-    def check(self, kind: NameKind, name: str) -> None:
+    def check(self, kind: NameKind, name: str, map_name: str | None = None) -> None:
         """Warn at the first use of a name that looks like a wildcard. Any thread may call this."""
-        text = wildcard_warning(kind, name)
+        text = wildcard_warning(kind, name, map_name)
         if text and text not in self._logged and len(self._logged) < WILDCARD_WARNINGS_MAX:
             self._logged.add(text)
             logger.warning("%s", text)

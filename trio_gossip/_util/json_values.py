@@ -33,15 +33,28 @@ def load_json(data: bytes) -> Any:
         raise ValueError("this JSON is nested too deeply") from None
 
 
-def decode_value(key: str, data: bytes | None, decode: Callable[[bytes], Any], default: Any) -> Any:
-    """Decode a key's value, or return ``default`` if there is none. An error names the key."""
+def decode_value(
+    key: str,
+    data: bytes | None,
+    decode: Callable[[bytes], Any],
+    default: Any,
+    map_name: str | None = None,
+) -> Any:
+    """Decode a key's value, or return ``default`` if there is none.
+
+    An error names the key, or only its expiring map if it has one.
+    """
     try:
         return default if data is None else decode(data)
     except json.JSONDecodeError as error:
-        error.args = (f"key {key!r} does not hold JSON: {error}",)
+        error.args = (f"{_describe_key(key, map_name)} does not hold JSON: {error}",)
         raise
     except UnicodeDecodeError as error:  # its message is made from its attributes
-        error.reason += f", in the value of key {key!r}"
+        error.reason += f", in the value of {_describe_key(key, map_name)}"
         raise
     except ValueError as error:
-        raise ValueError(f"key {key!r}: {error}") from None
+        raise ValueError(f"{_describe_key(key, map_name)}: {error}") from None
+
+
+def _describe_key(key: str, map_name: str | None) -> str:
+    return f"key {key!r}" if map_name is None else f"a key in the map {map_name!r}"

@@ -163,6 +163,8 @@ class _Template:
         if any(segment.count("\0") > 1 for segment in shape.split("/")):
             raise ValueError(f"the variable parts of {name!r} must be separated by '/'")
         self.name = name if self._variables else name.format()  # which turns "{{" into "{"
+        self._declared_name = self.name
+        """The name before ``of`` has filled in its parts, which may be secrets."""
         self._what = what
         self._codec = Codec(kind, f"the value for the {what} {name!r}")
 
@@ -179,6 +181,8 @@ class _Template:
             ValueError: A part contains ``/``.
         """
         if parts.keys() != self._variables:
+            if self.name != self._declared_name:
+                raise TypeError(f"the parts of {self._declared_name!r} are already filled in")
             expected = ", ".join(sorted(self._variables)) or "none"
             raise TypeError(f"the variable parts of {self.name!r} are: {expected}")
         values: dict[str, object] = {
@@ -186,7 +190,8 @@ class _Template:
         }
         for name, value in values.items():
             if not isinstance(value, str | int | UUID):
-                raise TypeError(f"{name} must be text, a number or a UUID, not {value!r}")
+                found = type(value).__name__
+                raise TypeError(f"{name} must be text, a number or a UUID, not {found}")
             if "/" in str(value):
                 raise ValueError(f"{name} must not contain '/', which ends a part of {self.name!r}")
         filled = copy.copy(self)
@@ -252,9 +257,18 @@ class SharedValue(_Template, Generic[Value, Read_co]):
         # Each read decodes it, so that no reader can change the default of the others.
         self._default = None if default is None else self._codec.dump(default)
 
-    def _load(self, key: str, data: bytes | None) -> Any:
+    def __repr__(self) -> str:
+        # The filled-in name may be a secret key of an expiring map.
+        return f"<{type(self).__name__} {self._declared_name!r}>"
+
+    def _load(self, key: str, data: bytes | None, map_name: str | None) -> Any:
+        """Decode a value. An error names the key, or only its expiring map if it has one."""
         data = self._default if data is None else data
-        return None if data is None else self._codec.load(data, "the value of the key", key)
+        if data is None:
+            return None
+        if map_name is not None:
+            return self._codec.load(data, "the value of a key in the map", map_name)
+        return self._codec.load(data, "the value of the key", key)
 
     @property
     def _prefix(self) -> str:

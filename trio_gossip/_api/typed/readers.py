@@ -12,6 +12,7 @@ import attrs
 
 from trio_gossip._api.typed.declarations import Topic
 from trio_gossip._model.errors import AnswerError
+from trio_gossip._model.items import key_repr
 from trio_gossip._model.topics import Gap
 from trio_gossip._runtime.iterator import Closing
 from trio_gossip._util.exports import exported_from
@@ -186,9 +187,10 @@ class SharedItem(Generic[Value_co]):
         self.key: str = item.key
         self._declared = declared
         self._data = item.value
+        self._map_name: str | None = item._map_name
 
     def __repr__(self) -> str:
-        return f"<SharedItem {self.key!r}>"
+        return f"<SharedItem {key_repr(self.key, self._map_name)}>"
 
     @property
     def value(self) -> Value_co:
@@ -197,7 +199,7 @@ class SharedItem(Generic[Value_co]):
         Raises:
             ValueError: The value does not fit its type. Other keys can still be read.
         """
-        value: Value_co = self._declared._load(self.key, self._data)
+        value: Value_co = self._declared._load(self.key, self._data, self._map_name)
         return value
 
 

@@ -62,6 +62,9 @@ class TypedShared(Generic[Item, Changes]):
     _items: Any
     _changes: Any
 
+    _map_name: str | None = None
+    """The name of an expiring map, which errors show in place of its keys."""
+
     @overload
     def get(self, key: SharedValue[Any, Read]) -> Read: ...
     @overload
@@ -81,7 +84,7 @@ class TypedShared(Generic[Item, Changes]):
         data = self._get(declared._full_name() if declared else key)
         if data is None and default is not None:  # it takes precedence over a declared default
             return default
-        return declared._load(declared.name, data) if declared else data
+        return declared._load(declared.name, data, self._map_name) if declared else data
 
     @overload
     def get_text(self, key: str) -> str | None: ...
@@ -93,7 +96,7 @@ class TypedShared(Generic[Item, Changes]):
         Raises:
             ValueError: The value is not valid UTF-8.
         """
-        return decode_value(key, self._get(key), bytes.decode, default)
+        return decode_value(key, self._get(key), bytes.decode, default, self._map_name)
 
     def get_json(self, key: str, default: object = None) -> Any:
         """Return the value of ``key`` decoded as JSON, or ``default`` if the key is not set.
@@ -101,7 +104,7 @@ class TypedShared(Generic[Item, Changes]):
         Raises:
             ValueError: The value is not valid JSON.
         """
-        return decode_value(key, self._get(key), load_json, default)
+        return decode_value(key, self._get(key), load_json, default, self._map_name)
 
     @overload
     def set(self, key: SharedValue[Value, Any], value: Value) -> None: ...

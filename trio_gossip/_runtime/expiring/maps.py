@@ -1,5 +1,7 @@
 """The operations on a member's expiring maps."""
 
+# pyright: reportPrivateUsage=false
+
 from __future__ import annotations
 
 import math
@@ -178,7 +180,7 @@ class ExpiringMaps:
             shown = self._replica.shown_in(name)
         changes = self._watchers.add(name, prefix, ())
         for writer, key, value in _live_items(shown, name, prefix, now_ms=0):
-            changes.publish(("", key), StateChange(writer, key, value))
+            changes.publish(("", key), StateChange(writer, key, value)._in_map(name))
         return changes
 
     def _publish(self, changed: Changed) -> None:
@@ -193,7 +195,8 @@ class ExpiringMaps:
             name, _, key = slot.partition("\0")
             row = after or before  # an expiry or a deletion names the writer of the last value
             assert row is not None
-            self._watchers.deliver(name, ("", key), StateChange(writer_of(row), key, value))
+            change = StateChange(writer_of(row), key, value)._in_map(name)
+            self._watchers.deliver(name, ("", key), change)
             if observer is not None:
                 observer.key_changed(name, key, writer_of(row), is_gone=value is None)
 

@@ -9,11 +9,11 @@ from weakref import WeakKeyDictionary
 import attrs
 
 from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._model.items import KeyedItem
 from trio_gossip._runtime.host import Feature
 from trio_gossip._runtime.iterator import BufferedIterator
 from trio_gossip._util.exports import exported_from
 from trio_gossip._util.json_values import decode_value, load_json
-from trio_gossip._util.white_space import abbreviate_value
 from trio_gossip.services._state.records import Scope
 
 if TYPE_CHECKING:
@@ -28,20 +28,20 @@ together. One more raises ``LocalProtocolError``.
 
 
 @exported_from("trio_gossip")
-@attrs.frozen
-class StateChange:
+@attrs.frozen(repr=False, getstate_setstate=False)
+class StateChange(KeyedItem):
     """A change of a key's value. Writing the same value again is not a change.
 
     Attributes:
         owner: The member that owns the key. For a shared key, the writer of the value, or of the
             deleted value, because the member that deleted it is not always known.
-        key: The key's name.
+        key: The key's name. Errors and the ``repr`` hide it if it belongs to an expiring map.
         value: The current value, or None if the key was removed.
     """
 
     owner: str
     key: str
-    value: bytes | None = attrs.field(repr=abbreviate_value)
+    value: bytes | None
 
     def json(self, *, default: Any = None) -> Any:
         """Decode the value as JSON, or return ``default`` if the key was removed.
@@ -49,7 +49,7 @@ class StateChange:
         Raises:
             ValueError: The value is not valid JSON.
         """
-        return decode_value(self.key, self.value, load_json, default)
+        return decode_value(self.key, self.value, load_json, default, self._map_name)
 
 
 @exported_from("trio_gossip")
