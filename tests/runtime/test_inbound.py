@@ -117,27 +117,42 @@ def slots_with(**streams):
     return slots
 
 
-def test_the_host_with_the_most_silent_streams_loses_its_oldest():
+def test_the_host_with_the_most_silent_streams_loses_one():
     slots = slots_with(workers=(100, 1), stranger=(2, 30), other=(0, 20))
-    for newcomer in ("workers", "stranger", "other", "new"):
-        assert slots.choose_loser(newcomer, list) == "stranger"
-    assert slots.oldest_silent("stranger") == ("stranger", 2)
+    for newcomer in ("workers", "other", "new"):
+        assert slots.choose_evicted(newcomer, list).exchange == ("stranger", 31)
+    assert slots.choose_evicted("stranger", list).exchange == ("stranger", 2)
 
 
-def test_the_members_of_a_mass_join_do_not_evict_each_other():
+def test_only_a_member_evicts_the_single_stream_of_a_host():
     slots = slots_with(**{f"host-{number}": (0, 1) for number in range(INBOUND_MAX)})
-    assert slots.choose_loser("new", list) == "new"
-    assert slots.oldest_silent("new") is None
+    assert slots.choose_evicted("new", list) is None
+    members = members_on(["new"], 1)
+    slots.member_changed(members[0])
+    assert slots.choose_evicted("new", lambda: members) is not None
 
 
-def test_workers_keep_their_reserved_slots_during_their_handshakes():
-    slots = slots_with(workers=(0, 100), stranger=(0, 30))
-    assert slots.choose_loser("new", lambda: members_on(["workers"], 40)) == "stranger"
+def test_a_mass_join_loses_the_handshake_that_began_last():
+    slots = slots_with(first=(0, 4), second=(0, 4), third=(0, 4))
+    assert slots.choose_evicted("new", list).exchange == ("third", 3)
+
+
+@pytest.mark.parametrize("workers", [20, 40])
+@pytest.mark.parametrize("newcomer", ["new", "workers"])
+def test_workers_keep_their_slots_during_their_handshakes(workers, newcomer):
+    slots = slots_with(workers=(0, 90), stranger=(0, 30))
+    evicted = slots.choose_evicted(newcomer, lambda: members_on(["workers"], workers))
+    assert evicted.host == "stranger"
+
+
+def test_a_member_does_not_evict_the_handshake_of_another():
+    slots = slots_with(busy=(4, 1))
+    assert slots.choose_evicted("idle", lambda: members_on(["busy", "idle"], 1)) is None
 
 
 def test_no_host_exceeds_its_maximum_by_evicting_others():
     slots = slots_with(greedy=(INBOUND_PER_HOST_MAX, 0), joining=(0, 5))
-    assert slots.choose_loser("greedy", list) == "greedy"
+    assert slots.choose_evicted("greedy", lambda: members_on(["greedy"], 1)) is None
 
 
 def test_a_host_without_silent_streams_is_forgotten():

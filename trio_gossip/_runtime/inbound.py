@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -25,9 +25,16 @@ silent one or is closed, as for ``INBOUND_MAX``.
 
 RESERVED_PER_MEMBER: Final = 5
 """Number of slots that are reserved for a host for each member on it: two for calls, and one each
-for topics, messages and expiring maps. Nothing is reserved in a cluster whose members all fit into
-the share of one host.
+for topics, messages and expiring maps. In a cluster whose members all fit into the share of one
+host, these slots are among the shared ones, and a member evicts a silent stream to get one.
 """
+
+
+class SilentStream(NamedTuple):
+    """An inbound stream that has sent nothing yet, or with a keyring nothing that decrypts."""
+
+    host: str
+    exchange: ExchangeId
 
 
 class InboundSlots:
@@ -37,14 +44,13 @@ class InboundSlots:
         self._open: Counter[str] = Counter()
         self._total = 0
         self._silent: dict[str, dict[ExchangeId, None]] = {}
-        """Each host's streams that have sent nothing yet, oldest first.
-
-        With a keyring, whatever a stranger sends fails to decrypt, so all its streams are here.
-        """
+        """Each host's silent streams, oldest first."""
         self._sources: dict[str, str] = {}
         """The host from which a member connects, if it advertises another one."""
         self._reserved: Counter[str] | None = None
         """The reserved slots of each host, or None if they have to be counted again."""
+        self._is_cluster_small = True
+        """Whether all members fit into one host's share. Their slots are then not additional."""
 
     def record_source(self, member: Member, host: str) -> None:
         """Record that a member connects from ``host``, which may be a NAT gateway or a proxy."""
@@ -64,29 +70,43 @@ class InboundSlots:
         if _fits(self._open[host], self._total):
             return True
         reserved = self._reservations(members)
+        if self._is_cluster_small:
+            return False
         if self._open[host] < reserved[host]:
             return True
         # The streams beyond each host's reserved slots compete for the shared ones.
         shared = self._open - reserved
         return _fits(shared[host], shared.total())
 
-    def choose_loser(self, host: str, members: Callable[[], Sequence[Member]]) -> str:
-        """Return the host that loses a stream, because a new one of ``host`` has no slot."""
-        reserved = self._reservations(members)
-        if self._open[host] - reserved[host] >= INBOUND_PER_HOST_MAX:
+    def choose_evicted(
+        self, host: str, members: Callable[[], Sequence[Member]]
+    ) -> SilentStream | None:
+        """Return the stream that makes room for a new one of ``host``, or None if none does."""
+        loser = self._host_with_most_silent(host, self._reservations(members))
+        silent = self._silent.get(loser)
+        if silent is None:
+            return None
+        if loser == host:  # a stream that hangs must not keep its own successor out
+            return SilentStream(loser, next(iter(silent)))
+        # In a mass join these streams are in their handshakes, and the newest has least to lose.
+        return SilentStream(loser, next(reversed(silent)))
+
+    def _host_with_most_silent(self, host: str, reserved: Counter[str]) -> str:
+        """Return the host with the most silent streams beyond those that its members need.
+
+        A new stream of ``host`` counts too. Of equal hosts, the one that came last is chosen.
+        """
+        own_maximum = INBOUND_PER_HOST_MAX + (0 if self._is_cluster_small else reserved[host])
+        if self._open[host] >= own_maximum:
             return host
 
-        # The new stream is silent too, and its host loses a tie. Otherwise the members of a mass
-        # join would keep evicting each other in the middle of their handshakes.
-        loser = host
-        most_silent = len(self._silent.get(host, ())) + 1
-        for other, silent in self._silent.items():
-            # Many workers of one host may be connecting at once, in the slots reserved for them.
-            evictable = min(len(silent), self._open[other] - reserved[other])
-            if evictable > most_silent:
-                loser = other
-                most_silent = evictable
-        return loser
+        def surplus(candidate: str) -> int:
+            silent = len(self._silent.get(candidate, ()))
+            return min(silent, self._open[candidate] - reserved[candidate])
+
+        greediest = max(reversed(self._silent), key=surplus, default=host)
+        own_surplus = max(surplus(host) + 1, 0)
+        return greediest if surplus(greediest) > own_surplus else host
 
     def add_silent(self, host: str, exchange: ExchangeId) -> None:
         """Record a stream that has sent nothing yet."""
@@ -101,25 +121,18 @@ class InboundSlots:
         if not silent:
             del self._silent[host]
 
-    def oldest_silent(self, host: str) -> ExchangeId | None:
-        """Return a host's oldest stream that has sent nothing, if it has one."""
-        return next(iter(self._silent.get(host, ())), None)
-
     def _reservations(self, members: Callable[[], Sequence[Member]]) -> Counter[str]:
+        """Return the reserved slots of each host, and count them if the members have changed."""
         if self._reserved is None:
-            self._reserved = self._reserve(members())
-        return self._reserved
-
-    def _reserve(self, members: Sequence[Member]) -> Counter[str]:
-        """Count the reserved slots of each host. A small cluster needs none."""
-        reserved = Counter[str]()
-        if RESERVED_PER_MEMBER * len(members) > INBOUND_PER_HOST_MAX:
-            for member in members:
+            active = members()
+            self._is_cluster_small = RESERVED_PER_MEMBER * len(active) <= INBOUND_PER_HOST_MAX
+            self._reserved = Counter()
+            for member in active:
                 # The advertised host keeps its slots, so that a forged name takes none away.
                 advertised = member.address.host
                 for host in {advertised, self._sources.get(member.name, advertised)}:
-                    reserved[host] += RESERVED_PER_MEMBER
-        return reserved
+                    self._reserved[host] += RESERVED_PER_MEMBER
+        return self._reserved
 
     def acquire(self, host: str) -> None:
         """Count a new stream."""
