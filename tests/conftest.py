@@ -29,6 +29,7 @@ ON_VIRTUAL_TIME = {Path(__file__).parent / name for name in ("api", "bootstrap",
 settings.register_profile(
     "tests", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
 )
+settings.register_profile("soak", settings.get_profile("tests"), derandomize=False, database=None)
 settings.load_profile("tests")
 
 
