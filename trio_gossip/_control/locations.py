@@ -113,6 +113,8 @@ class Location:
         """Open the socket, or reopen it if its file is gone. This blocks on the file system."""
         if self.listener is not None and self.listener.is_found():
             return
+        if self._is_closed:  # this thread was abandoned at the stop, which has removed the file
+            return
         self._close_listener()
         try:
             self.listener = self._listen()

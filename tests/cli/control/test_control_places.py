@@ -203,3 +203,10 @@ async def test_a_deleted_control_socket_is_recreated(socket_folder, autojump_clo
     (record,) = caplog.records
     assert record.getMessage().endswith(f"(--control {path}: no such file or directory)")
     assert os.listdir(folder) == []
+
+
+def test_a_check_that_runs_after_the_stop_creates_no_socket():
+    location = locations.Location(lambda: pytest.fail("it has listened again"))
+    location.close()
+    location.ensure_listening()
+    assert location.listener is None
