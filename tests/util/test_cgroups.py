@@ -63,3 +63,22 @@ def test_the_files_of_another_kind_of_mount_are_no_limit(tmp_path, monkeypatch, 
     mounts = tmp_path / "mountinfo"
     mounts.write_text(mounts.read_text("utf-8").replace("cgroup cgroup rw,memory", kind), "utf-8")
     assert find_memory_limits() == {}
+
+
+@pytest.mark.parametrize(
+    ("maximum", "high", "expected"),
+    [
+        (None, 60 * MIB, [60 * MIB]),
+        (100, 60 * MIB, [60 * MIB]),
+        (50, 60 * MIB, [50 * MIB]),
+        (100, "max", [100 * MIB]),
+        (100, None, [100 * MIB]),
+        (None, "max", []),
+    ],
+)
+def test_the_lower_of_max_and_high_is_the_limit(tmp_path, monkeypatch, maximum, high, expected):
+    machine = Machine(tmp_path, monkeypatch)
+    machine.set_group(used=1, limit=maximum)
+    if high is not None:
+        (machine.mount / "memory.high").write_text(f"{high}\n")
+    assert list(find_memory_limits().values()) == expected

@@ -141,6 +141,6 @@ def _describe(use: MemoryUse, held: _Held) -> str:
     sizes = ", ".join(f"{size / _MIB:.1f} MiB of {kind}" for size, kind in kinds if size)
     return (
         f"this container is nearly out of memory: it uses {use.used // _MIB} of"
-        f" {use.limit // _MIB} MiB, and the kernel may kill its processes at that limit."
+        f" {use.limit // _MIB} MiB, and the kernel may kill or stall its processes at that limit."
         f" This member holds about {sizes}. Raise the container's memory limit, or keep less data"
     )

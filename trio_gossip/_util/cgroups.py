@@ -49,14 +49,17 @@ class ControlGroup(NamedTuple):
         rows = dict(line.split() for line in _read_lines(self.folder / "memory.stat"))
         if self.version == 1:
             # Unlike memory.limit_in_bytes, this covers the parents that a container cannot see.
-            limit = rows.get("hierarchical_memory_limit", "")
+            limit = int(rows.get("hierarchical_memory_limit", ""))
         else:
-            (limit,) = _read_lines(self.folder / "memory.max")
-        if limit == "max" or int(limit) >= _UNLIMITED:
+            limit = _read_limit(self.folder / "memory.max")
+            # Above this one the kernel slows the processes down until they nearly stand still.
+            with suppress(FileNotFoundError):
+                limit = min(limit, _read_limit(self.folder / "memory.high"))
+        if limit >= _UNLIMITED:
             return None
         # Older kernels lack some of the rows.
         used = sum(int(rows.get(name, 0)) for name in _USED_ROWS[self.version])
-        return MemoryUse(used, int(limit))
+        return MemoryUse(used, limit)
 
 
 def find_memory_limits() -> dict[ControlGroup, int]:
@@ -114,6 +117,14 @@ def _mounts(version: Literal[1, 2]) -> Iterator[tuple[str, str]]:
 def _unescape(path: str) -> str:
     """Restore the spaces and backslashes that mountinfo writes in octal, as in systemd's names."""
     return path.replace(r"\040", " ").replace(r"\134", "\\")
+
+
+def _read_limit(file: Path) -> int:
+    """Return the bytes in a version 2 file of a limit."""
+    (text,) = _read_lines(file)
+    if text == "max":
+        return _UNLIMITED
+    return int(text)
 
 
 def _read_lines(file: Path) -> list[str]:
