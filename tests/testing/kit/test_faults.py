@@ -355,3 +355,12 @@ def test_faults_can_be_set_before_trio_runs_and_before_hosts_exist() -> None:
         assert await missing(network) == "ab ba bc"
 
     network.run(main)
+
+
+async def test_only_a_firewall_that_blocks_nothing_warns(gossip_network, recwarn):
+    gossip_network.firewall(datagrams=True)
+    gossip_network.firewall(streams=True)
+    assert not recwarn
+    with pytest.warns(UserWarning, match="blocks nothing") as warned:
+        gossip_network.firewall(datagrams=True, streams=True)
+    assert warned[0].filename == __file__
