@@ -15,6 +15,7 @@ import pytest
 import trio
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
+from hypothesis.database import DirectoryBasedExampleDatabase
 from trio.testing import MockClock
 
 from tests.own_network import can_have_own_network, enter_own_network
@@ -29,7 +30,14 @@ ON_VIRTUAL_TIME = {Path(__file__).parent / name for name in ("api", "bootstrap",
 settings.register_profile(
     "tests", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow]
 )
-settings.register_profile("soak", settings.get_profile("tests"), derandomize=False, database=None)
+# A seed would not repeat a failure, because the examples also depend on the imported modules.
+settings.register_profile(
+    "soak",
+    settings.get_profile("tests"),
+    derandomize=False,
+    database=DirectoryBasedExampleDatabase("build/soak/examples"),
+    print_blob=True,
+)
 settings.load_profile("tests")
 
 
