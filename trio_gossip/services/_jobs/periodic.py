@@ -65,6 +65,10 @@ class PeriodicDuty(Duty):
         """The job's record before that step."""
         self._announced = NO_RECORD
         """The job's record with that step."""
+        self._seen_serial = 0
+        """The serial of the latest step that this call has seen, whichever member took it."""
+        self._seen_since = now
+        """The time at which it first saw that step, which no change of the wall clock affects."""
         self._start = Start()
         self._overrun_at = math.inf
         self._requests: list[Callable[[RunOutcome], None]] = []
@@ -89,6 +93,7 @@ class PeriodicDuty(Duty):
         """Confirm the announced step, or announce the next one; see :class:`Duty`."""
         job = self.job
         wall = self._board.wall_us()
+        self._note_step(now)
         if self._has_turn:  # a step has been announced
             if job.is_revoked:
                 self.abandon()
@@ -101,11 +106,13 @@ class PeriodicDuty(Duty):
         if not self._may_take_turn or self._board.rivals.has_runner(job):
             return math.inf
 
-        step = next_step(self._record, self.spec, wall, self._offered_at(now, wall))
+        offered_at = self._offered_at(now, wall)
+        step = next_step(self._record, self.spec, wall, offered_at, self._seen_at(now, wall))
         if step is None and self._requests:  # a trigger gives way to the schedule
             step = ScheduleStep(Action.TRIGGER, self._record.mark.period)
         if step is not None:
             self._announce(step, wall)
+            self._note_step(now)  # the acknowledgements may come only after an outage
             return math.inf
         self._board.follow(job)
         self._observer.wake()
@@ -116,6 +123,19 @@ class PeriodicDuty(Duty):
         if self.job.is_followed:
             return None
         return max(0, wall - round(1e6 * (now - self.job.since)))
+
+    def _note_step(self, now: float) -> None:
+        """Note the time if the record shows a new step."""
+        serial = self._record.mark.serial
+        if serial != self._seen_serial:
+            self._seen_serial = serial
+            self._seen_since = now
+
+    def _seen_at(self, now: float, wall: int) -> int | None:
+        """Return the wall time at which the last step was seen, or None if its age is unknown."""
+        if not self.job.is_followed:  # the record may have lain in a store for any time
+            return None
+        return wall - round(1e6 * (now - self._seen_since))
 
     def _seconds_until_due(self, position: int, wall: int) -> float:
         """Return the seconds to sleep for the first period after a position."""
@@ -192,7 +212,10 @@ class PeriodicDuty(Duty):
             return
 
         self._report_lost_run()
-        if action is not Action.START:  # after a start, periods may still be owed or skipped
+        if action not in (
+            Action.START,
+            Action.RESUME,
+        ):  # later periods may still be owed or skipped
             self._board.follow(self.job)
         if action is Action.SET_BACK:
             self._observer.set_back(self.spec.key, self._before.position, wall)

@@ -160,6 +160,11 @@ class JobRecord(NamedTuple):
         return max(self.mark.period, self.counted)
 
     @property
+    def is_set_back(self) -> bool:
+        """Return whether the schedule has yet to reach its position from before a set-back."""
+        return self.position < self.resume
+
+    @property
     def newest(self) -> int:
         """Return the highest token or serial in the record."""
         mark = self.mark

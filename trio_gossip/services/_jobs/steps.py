@@ -46,6 +46,8 @@ class Action(Enum):
     """Run the function out of turn. The schedule stays where it is."""
     SET_BACK = auto()
     """Continue from this time, although a later period has begun."""
+    RESUME = auto()
+    """Return to this position from before a set-back, and report the periods up to it as missed."""
 
 
 class ScheduleStep(NamedTuple):
@@ -56,7 +58,7 @@ class ScheduleStep(NamedTuple):
 
 
 def next_step(
-    record: JobRecord, spec: JobSpec, now: int, offered_at: int | None
+    record: JobRecord, spec: JobSpec, now: int, offered_at: int | None, seen_at: int | None = None
 ) -> ScheduleStep | None:
     """Return the next step of an idle runner, or None if it has to wait.
 
@@ -66,6 +68,8 @@ def next_step(
         now: The wall clock.
         offered_at: The time since which the job has been offered, or None if it has been offered
             ever since its schedule last advanced.
+        seen_at: The time at which this member saw the last step, by the wall clock as it is set
+            now, or None if that step may have been old by then.
     """
     schedule = spec.schedule
     mark = record.mark
@@ -86,7 +90,9 @@ def next_step(
         # The schedule has changed. Nothing was owed before the old schedule was due.
         return ScheduleStep(Action.START, max(position, min(now, mark.due - 1)))
     if _should_undo_set_back(record, schedule, now, horizon):
-        return ScheduleStep(Action.START, record.resume)
+        # Unless the last step was dated too early, the gap may be real time in which nothing ran.
+        was_clock_behind = seen_at is not None and seen_at - mark.at > 1e6 * SKEW_SECONDS
+        return ScheduleStep(Action.START if was_clock_behind else Action.RESUME, record.resume)
     return _step_for_due_periods(record, spec, now, offered_at) or _step_for_last_period(record)
 
 
@@ -94,12 +100,13 @@ def _should_undo_set_back(record: JobRecord, schedule: Schedule, now: int, horiz
     """Return whether the schedule seems to have been set back by a clock that was behind.
 
     A runner that follows the schedule owes one period at a time. If it owes several, its clock has
-    jumped forward again, or the job had no runner. The two cannot be told apart, but either way the
-    schedule has passed the periods up to ``record.resume`` once, so they need not run again.
+    jumped forward again, or the job had no runner. Either way the schedule has passed the periods
+    up to ``record.resume`` once, so they need not run again.
     """
-    is_set_back = record.position < record.resume
+    if not record.is_set_back:
+        return False
     is_resume_plausible = record.resume <= horizon  # or the next step would set it back again
-    return is_set_back and is_resume_plausible and schedule.count(record.position, now, 2) > 1
+    return is_resume_plausible and schedule.count(record.position, now, 2) > 1
 
 
 def _step_for_due_periods(
