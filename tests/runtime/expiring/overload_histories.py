@@ -217,7 +217,10 @@ class History:
     async def overload(self, scenes):
         async with trio.open_nursery() as nursery:
             await nursery.start(self.rewrite)
-            await trio.sleep(OVERLOAD_SECONDS + 15)
+            # The time counts from the start of the backlog, which the first value does not join.
+            # And the writer judges its lead only when the link takes another value.
+            value_seconds = self.load.size / LINK_RATE
+            await trio.sleep(OVERLOAD_SECONDS + 15 + 2 * value_seconds)
             self.forbid("silent", not is_overloaded(self.writer))
             for scene in scenes:
                 self.note(scene.__name__)

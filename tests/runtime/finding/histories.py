@@ -201,6 +201,10 @@ class History:
             nursery.start_soon(self.stop, leaving)
             await trio.sleep(self.rng.uniform(0.0, 0.5))
             workers = self.launch(app, host)
+            if self.layout == "virtual address":  # the only seed may lead to a leaving member
+                refusals = {f"refused us (leaving): {old.name} is leaving" for old in leaving}
+                for worker in workers:
+                    self.excuses[worker.name] |= refusals
         await self.become_ready(workers, needs_flag=needs_flag)
 
     async def pause(self, app, host):

@@ -41,7 +41,7 @@ class CurrentProgram(Program):
         self.service.answered_by_stream(name)
 
     def missed(self, key, count, first, last, cause):
-        self.ledger.missed[self._works[key]].append((first, last))
+        self.ledger.report_missed(self._works[key], first, last)
 
     def overran(self, key, seconds):
         pass
@@ -53,7 +53,7 @@ class CurrentProgram(Program):
         pass
 
     def set_back(self, key, position, now):
-        pass
+        self.ledger.set_back(self._works[key], position)
 
     def call(self, work):
         self._works[work.key], build = work, self.build

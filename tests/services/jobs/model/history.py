@@ -285,6 +285,8 @@ class History:
         """Set a runner's clock wrong for a while, and then perhaps deploy several times."""
         name = self.some_runner()
         self.world.ahead[name] = self.rng.choice([-1, 1]) * self.rng.choice([3, 35, 30 * 86_400])
+        if self.world.ahead[name] > 0:
+            self.ledger.jumped_ahead_at = self.world.now
         self.rest(1, 25)
         self.world.ahead[name], self.ledger.corrected_at[name] = 0.0, self.world.now
         for _ in range(self.rng.choice([0, 0, 3])):

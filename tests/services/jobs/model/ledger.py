@@ -65,6 +65,7 @@ class Ledger:
         splits: The intervals in which some members could not reach each other, even indirectly.
         crashed_at: The times at which processes crashed.
         corrected_at: The time at which each host's wrong clock was last corrected.
+        jumped_ahead_at: The time at which a clock was last set ahead.
     """
 
     def __init__(self, world):
@@ -73,6 +74,7 @@ class Ledger:
         self.faults, self.totals = defaultdict(list), Counter()
         self.splits, self.crashed_at, self.corrected_at, self.waiting = [], {}, {}, set()
         self._right_clock, self._triggers = set(), []
+        self.jumped_ahead_at = math.inf
 
     def fault(self, kind, text):
         assert kind in FAULTS
@@ -142,6 +144,19 @@ class Ledger:
             self.totals["triggered runs"] += is_true
 
         return ended
+
+    def report_missed(self, work, first, last):
+        self.missed[work].append((first, last))
+
+    def set_back(self, work, position):
+        """Take the warning that a schedule had run until ``position``, and continues from now."""
+        now = 1e6 * (EPOCH + self.world.now)
+        if position <= now:  # the schedule was right, and the member's clock is behind
+            return
+        # Later periods are owed again, so the fast clock's reports must not excuse their loss.
+        self.missed[work] = [(first, min(last, now)) for first, last in self.missed[work]]
+        # The warning itself covers the periods that passed while the schedule was ahead.
+        self.report_missed(work, 1e6 * (EPOCH + self.jumped_ahead_at), now)
 
     def forget(self, work):
         self.runs[work].clear()
