@@ -18,7 +18,8 @@ class IdleMember:
 
     def __init__(self):
         self.draining = Mock(leave=AsyncMock(), finish_work=AsyncMock())
-        self.cluster = Mock(_driver=Mock(draining=self.draining))
+        driver = Mock(draining=self.draining, turn_error=None, has_logged_turn_error=False)
+        self.cluster = Mock(_driver=driver)
         self.ending = None
         self.has_ended = threading.Event()
 

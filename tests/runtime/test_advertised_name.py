@@ -1,0 +1,127 @@
+"""An advertised host name is looked up again while the others cannot reach the member."""
+
+import pytest
+import trio
+
+from tests.runtime.world import address_of, seed_of, soon, until
+from tests.runtime.wrapping import WrappedTransport
+from trio_gossip import Address
+
+pytestmark = pytest.mark.long
+
+OWN = address_of("z").host
+STALE = "10.9.9.9"
+USELESS = [["0.0.0.0"], ["127.0.0.1"], ["2001:db8::1"], ["10.0.0.1"], ["no host"], [], None]
+
+
+class Named(WrappedTransport):
+    """A transport on which ``node`` resolves to ``hosts``. With None, the lookup hangs."""
+
+    hosts = ()
+    lookups = 0
+
+    async def resolve(self, address):
+        if address.host != "node":
+            return [address]
+        self.lookups += 1
+        if self.hosts is None:
+            await trio.sleep_forever()
+        return [address._replace(host=host) for host in self.hosts]
+
+
+async def start(world, hosts, peers="ab"):
+    """Join z to a cluster, and return a peer, z and its transport."""
+    a, *_ = await world.cluster_of(peers)
+    names = Named(world.network.transport(OWN))
+    names.hosts = hosts
+    z = await world.start("z", transport=names, advertise=Address("node", 7946))
+    await z.join([seed_of("a")])
+    return a, z, names
+
+
+async def wait_reached(a, z):
+    await until(lambda: z.local.address.host == OWN, step=1)
+    await until(lambda: z.reached == "yes", step=1)
+    assert (await soon(a.wait_member, "z")).address.host == OWN
+    await a.ping("z")
+
+
+@pytest.mark.parametrize("peers", ["a", "abc"])
+@pytest.mark.parametrize("stale_seconds", [0, 200])
+async def test_a_stale_address_is_replaced(world, peers, stale_seconds, caplog):
+    a, z, names = await start(world, [STALE], peers)
+    await trio.sleep(stale_seconds)
+    names.hosts = [OWN]
+    await wait_reached(a, z)
+    assert caplog.text.count("so it now advertises") == 1
+
+
+async def test_each_address_of_a_name_gets_its_turn(world):
+    a, z, _ = await start(world, [STALE, "10.0.0.100", OWN])
+    await wait_reached(a, z)
+
+
+@pytest.mark.parametrize("is_alone", [False, True])
+async def test_an_address_that_works_is_kept(world, is_alone):
+    _, z, names = await start(world, [OWN])
+    await trio.sleep(20)
+    names.hosts = [STALE]
+    if is_alone:
+        await world.kill("a")
+        await world.kill("b")
+    await trio.sleep(200)
+    assert z.local.address.host == OWN
+    assert names.lookups == 1
+
+
+@pytest.mark.parametrize("fault", ["pause", "isolate"])
+async def test_a_failure_that_is_refuted_changes_no_address(gossip_network, fault):
+    network = gossip_network
+    network.set_name("node", "z")
+    async with (
+        network.clusters("a", "b"),
+        network.cluster("z", join="a", advertise=Address("node", 7946)) as z,
+    ):
+        network.set_name("node", "elsewhere")
+        for seconds in (12, 26, 70):
+            with getattr(network, fault)("z"):
+                await network.run_for(seconds)
+            await network.run_for(30)
+        assert z.local.address.host == "z"
+
+
+@pytest.mark.parametrize("first", [[STALE], []])
+@pytest.mark.parametrize("answer", USELESS, ids=str)
+async def test_a_useless_answer_changes_nothing(world, first, answer):
+    a, z, names = await start(world, first)
+    before = z.local.address
+    names.hosts = answer
+    await trio.sleep(80)
+    assert names.lookups > 2
+    assert z.local.address == before
+    names.hosts = [OWN]
+    await wait_reached(a, z)
+
+
+@pytest.mark.parametrize("peers", ["a", "abc"])
+@pytest.mark.parametrize("offline_seconds", [0, 20, 200])
+async def test_a_member_follows_its_host_to_a_new_address(gossip_network, peers, offline_seconds):
+    network = gossip_network
+    network.add_host("z")
+    old_address = network.virtual_address("old", "z")
+    network.set_name("node", "old")
+    async with (
+        network.clusters(*peers) as (a, *_),
+        network.cluster("z", advertise=Address("node", 7946)) as z,
+    ):
+        await z.join(["a"])
+        await network.run_for(60)
+        assert z.local.address.host == "old"
+        assert z.reached == "yes"
+        with network.isolate("z"):
+            old_address.end()
+            network.set_name("node", "z")
+            await network.run_for(offline_seconds)
+        await network.run_for(150)
+        assert z.local.address.host == "z"
+        await a.ping("z")
