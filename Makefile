@@ -35,6 +35,7 @@ SELECTION := @tests/portable.txt
 endif
 SEEDS ?= 1000
 MINUTES ?= 10
+CLUSTER_MINUTES ?= $(MINUTES)
 
 .PHONY: help demo test test-long test-all test-previous test-pythons test-lowest test-newest test-free-threaded peers windows platforms seeds soak soak-histories mutants guards fuzz fuzz-short lint format cover bench docs clean
 
@@ -52,8 +53,8 @@ help:
 	@echo "make windows    run the portable tests and main paths on Windows Python under Wine (needs wine64 and micromamba)"
 	@echo "make platforms  run the deployment recipes on Docker and Kubernetes, and demo and test on gVisor (Debian, as root; ONLY=name)"
 	@echo "make seeds      simulate $(SEEDS) clusters with random faults (SEEDS=n)"
-	@echo "make soak       play histories, then clusters, with new seeds for $(MINUTES) minutes each (MINUTES=n)"
-	@echo "make soak-histories  play only the random histories: every test with the mark history"
+	@echo "make soak       play histories, then clusters, with new seeds for $(MINUTES) minutes each (MINUTES=n, CLUSTER_MINUTES=n)"
+	@echo "make soak-histories  play only the tests with the mark history, and the Hypothesis properties"
 	@echo "make mutants    report which injected protocol bugs the tests catch (mutation testing)"
 	@echo "make guards     list the conditions whose removal fails no test (AREA=name; COMMENTED=1, ONLY=regex, LONG=1, FRESH=1)"
 	@echo "make fuzz       fuzz every parser with atheris for $(MINUTES) minutes (MINUTES=n, RUNS=n, TARGET=name)"
@@ -158,8 +159,8 @@ platforms: | $(BIN)/pip
 seeds: $(STAMP)
 	$(BIN)/python -m tests.soak --seeds $(SEEDS) --first 0 --jobs $(JOBS)
 
-soak: soak-histories
-	$(BIN)/python -m tests.soak --minutes $(MINUTES) --jobs $(JOBS)
+soak: $(STAMP)
+	$(BIN)/python -m tests.soak_all --minutes $(MINUTES) --cluster-minutes $(CLUSTER_MINUTES) --jobs $(JOBS) --dist worksteal $(HANGS)
 
 soak-histories: $(STAMP)
 	$(BIN)/python -m tests.soak_histories --minutes $(MINUTES) -n $(JOBS) --dist worksteal $(HANGS)

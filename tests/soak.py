@@ -13,9 +13,9 @@ import signal
 import sys
 import textwrap
 import time
+import traceback
 from collections import Counter
 from contextlib import contextmanager
-from functools import partial
 from itertools import islice
 from multiprocessing import resource_tracker
 from pathlib import Path
@@ -32,7 +32,7 @@ from trio_gossip.testing.simulation.arguments import shown
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterator, Sequence
-    from multiprocessing.pool import Pool
+    from multiprocessing.pool import AsyncResult, Pool
 
 Wire: TypeAlias = Literal["native", "memberlist"]
 
@@ -47,6 +47,12 @@ JOBS_MOST: Final = 1024
 
 EXIT_INTERRUPTED: Final = 130
 """Exit code after Ctrl-C, by shell convention."""
+
+RUN_SECONDS_MAX: Final = 300
+"""Time after which a run counts as hung. The slowest runs take seconds."""
+
+SAVED: Final = Path("build/soak")
+"""Default folder for the shrunk scenarios."""
 
 _PROGRESS_SECONDS: Final = 10.0
 _BATCH: Final = 32
@@ -64,6 +70,7 @@ class Totals:
     injected: Counter[str] = attrs.Factory(Counter[str])
     checked: Counter[str] = attrs.Factory(Counter[str])
     failing: list[Report] = attrs.Factory(list[Report])
+    unfinished: list[int] = attrs.Factory(list[int])
     interrupted: bool = False
 
     def add(self, report: Report) -> None:
@@ -76,6 +83,15 @@ class Totals:
         self.checked.update(report.findings.checked)
         if report.violations:
             self.failing.append(report)
+
+    def add_unfinished(self, seed: int) -> None:
+        """Count a run that gave no report, because it raised, hung or crashed."""
+        self.runs += 1
+        self.unfinished.append(seed)
+
+    def failed_seeds(self) -> list[int]:
+        """Return the seeds that broke a rule or gave no report, in order."""
+        return sorted([*self.unfinished, *(report.seed for report in self.failing)])
 
     def lines(self, seconds: float) -> Iterator[str]:
         """Yield the totals as readable text, wrapped because the lists of kinds are long."""
@@ -100,7 +116,7 @@ class Totals:
         yield f"kinds that never came: {', '.join(never) or 'none'}"
         idle = sorted(name for name, count in self.checked.items() if not count)
         yield f"checkers that never had anything to check: {', '.join(idle) or 'none'}"
-        seeds = sorted(report.seed for report in self.failing)
+        seeds = self.failed_seeds()
         yield f"failing seeds: {', '.join(map(str, seeds)) or 'none'}"
 
 
@@ -147,10 +163,9 @@ def run_seeds(
     try:
         with _pool(jobs) as pool:
             while batch := list(islice(seeds, _BATCH * jobs)):
-                for report in pool.imap_unordered(partial(run_seed, wire=wire), batch):
-                    totals.add(report)
-                    if report.violations:
-                        print_line("\n".join(report.lines()))
+                results = [pool.apply_async(_run_in_worker, (seed, wire)) for seed in batch]
+                for seed, result in zip(batch, results, strict=True):
+                    _collect(totals, seed, result, print_line)
                     now = time.monotonic()
                     if now - printed_at >= _PROGRESS_SECONDS:
                         printed_at = now
@@ -163,6 +178,33 @@ def run_seeds(
     except KeyboardInterrupt:
         totals.interrupted = True
     return totals, time.monotonic() - began
+
+
+def _run_in_worker(seed: int, wire: Wire) -> Report:
+    """Run a seed under an alarm that kills a hung worker, which the pool then replaces."""
+    signal.alarm(RUN_SECONDS_MAX)
+    try:
+        return run_seed(seed, wire)
+    finally:
+        signal.alarm(0)
+
+
+def _collect(
+    totals: Totals, seed: int, result: AsyncResult[Report], print_line: Callable[[str], None]
+) -> None:
+    """Wait for one run, add it to the totals, and print it if it failed."""
+    try:
+        report = result.get(RUN_SECONDS_MAX)
+    except multiprocessing.TimeoutError:  # a pool does not report the death of a worker
+        totals.add_unfinished(seed)
+        print_line(f"seed {seed} hung, or its worker crashed")
+    except Exception:
+        totals.add_unfinished(seed)
+        print_line(f"seed {seed} raised an error:\n{traceback.format_exc()}")
+    else:
+        totals.add(report)
+        if report.violations:
+            print_line("\n".join(report.lines()))
 
 
 @contextmanager
@@ -218,7 +260,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if totals.interrupted:
         print_line("interrupted")
         return EXIT_INTERRUPTED
-    return 1 if totals.failing else 0
+    return 1 if totals.failed_seeds() else 0
 
 
 def _soak(options: argparse.Namespace) -> Totals:
@@ -280,7 +322,7 @@ def _parser() -> argparse.ArgumentParser:
     add("first", _from(-1, int, SEED_END - 1), -1, "first seed; -1: from the clock (default -1)")
     cores = multiprocessing.cpu_count()
     add("jobs", _from(1, int, JOBS_MOST), cores, "processes at a time (default: one for each core)")
-    add("save", Path, Path("build/soak"), "where failing scenarios go (default build/soak)")
+    add("save", Path, SAVED, "where failing scenarios go (default build/soak)")
     wires = get_args(Wire)
     parser.add_argument(
         "--wire", choices=wires, default=wires[0], help="wire protocol of the members"

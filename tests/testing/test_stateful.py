@@ -27,6 +27,8 @@ FEW = settings(
     database=None,
     suppress_health_check=list(HealthCheck),
 )
+# These follow the profile, so that a soak draws new examples.
+SOAKED = settings(FEW, derandomize=settings().derandomize, database=settings().database)
 MORE = settings(FEW, max_examples=60, stateful_step_count=20, report_multiple_bugs=False)
 
 
@@ -35,8 +37,9 @@ class Plain(ClusterMachine):
 
 
 @pytest.mark.long
+@pytest.mark.hypothesis
 def test_the_state_machine_finds_no_violation_in_the_unmodified_library() -> None:
-    run_state_machine_as_test(Plain, settings=FEW)
+    run_state_machine_as_test(Plain, settings=SOAKED)
 
 
 class Narrow(ClusterMachine):
@@ -118,6 +121,7 @@ def test_machine_hooks_track_the_start_events_and_end_of_each_member() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.hypothesis
 def test_a_machine_can_be_restricted_to_gentle_step_kinds() -> None:
     class Mild(ClusterMachine):
         kinds = GENTLE
@@ -125,7 +129,7 @@ def test_a_machine_can_be_restricted_to_gentle_step_kinds() -> None:
         def settled(self) -> None:
             assert self.scenario.is_gentle
 
-    run_state_machine_as_test(Mild, settings=FEW)
+    run_state_machine_as_test(Mild, settings=SOAKED)
 
 
 class Failing(ClusterMachine):

@@ -8,6 +8,8 @@ import random
 import signal
 import subprocess
 import sys
+from contextlib import nullcontext
+from unittest.mock import Mock
 
 import pytest
 
@@ -136,6 +138,17 @@ def test_a_replay_with_a_different_digest_is_a_determinism_violation(monkeypatch
     assert report.broken == ("determinism",)
     assert soak.fails_like(report)(Scenario(seed=1))
     assert not soak.run_seed(soak.REPLAY_EVERY + 1).violations
+
+
+@pytest.mark.parametrize("error", [multiprocessing.TimeoutError, ValueError])
+def test_a_run_without_a_report_fails_and_the_next_one_is_played(monkeypatch, capsys, error):
+    pool = Mock()
+    pool.apply_async.return_value.get.side_effect = [error, Report(8, 5)]
+    monkeypatch.setattr(soak, "_pool", lambda jobs: nullcontext(pool))
+    assert soak.main(["--seeds", "2", "--first", "7"]) == 1
+    out = capsys.readouterr().out
+    assert "2 runs, " in out
+    assert out.endswith("failing seeds: 7\n")
 
 
 def test_failing_seeds_make_the_command_fail(monkeypatch, capsys, tmp_path) -> None:
