@@ -133,9 +133,9 @@ async def test_ask_owner_fails_over_from_a_dead_owner_unless_the_call_may_have_r
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(2))
-async def test_calls_to_owners_survive_a_rolling_update(gossip_network, seed):
-    rng, runs, done = random.Random(seed), Counter(), []
+@pytest.mark.history(2)
+async def test_calls_to_owners_survive_a_rolling_update(gossip_network, gossip_seed):
+    rng, runs, done = random.Random(gossip_seed), Counter(), []
 
     async def work(number):
         runs[number] += 1

@@ -138,9 +138,10 @@ def play_step(running, rng):
         running.stop(present if step == "kill all" else [rng.choice(present)], signal.SIGKILL)
 
 
-@pytest.mark.parametrize(("seed", "with_keys"), [(0, False), (1, True)])
-def test_each_application_is_one_cluster_after_every_step(tmp_path, seed, with_keys):
-    rng = random.Random(seed)
+@pytest.mark.history(2)
+def test_each_application_is_one_cluster_after_every_step(tmp_path, gossip_seed):
+    rng = random.Random(gossip_seed)
+    with_keys = gossip_seed % 2 == 1
     with site(tmp_path, with_keys=with_keys) as running:
         for _ in range(25):
             play_step(running, rng)

@@ -8,7 +8,6 @@ import pytest
 from tests.engine.bench import CODEC, Bench, address_of, alive, bench_of_three
 from tests.engine.clusters import STRANGER, active, cluster, forge
 from tests.engine.exchanging import record, refusal_of
-from tests.tiers import first_quick
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.events import MemberFailed, MessageReceived
 from trio_gossip._model.failures import RefusalReason
@@ -212,12 +211,12 @@ def test_a_first_hand_claim_over_the_jump_limit_causes_no_request_loop():
     assert active(world, "x") == {"x", "v"}
 
 
-@pytest.mark.parametrize("seed", first_quick(20, range(150)))
-def test_traffic_settles_after_random_forged_messages(seed):
+@pytest.mark.history(150, quick=20)
+def test_traffic_settles_after_random_forged_messages(gossip_seed):
     """Search at random for pairs of responses that trigger each other endlessly."""
-    rng = random.Random(f"rest {seed}")
+    rng = random.Random(f"rest {gossip_seed}")
     names = ("x", "y", "v")
-    world = cluster(*names, seed=seed, push_pull_interval=1e6, rejoin_interval=1e6)
+    world = cluster(*names, seed=gossip_seed, push_pull_interval=1e6, rejoin_interval=1e6)
     addresses = [*map(address_of, names), STRANGER, Address("h-other", 1)]
     jumps = (-1, 0, 1, 2, 2**32, 2**32 + 1, 2**33, 2**33 + 1, 2**40, 2**44, 2**44 + 1, 2**46)
     for _ in range(12):
@@ -282,12 +281,12 @@ def outage(world, rng):
             world.join(name, "x" if what == "restart" else "v")
 
 
-@pytest.mark.parametrize("seed", first_quick(10, range(60)))
-def test_a_live_member_recovers_from_random_forged_claims(seed):
+@pytest.mark.history(60, quick=10)
+def test_a_live_member_recovers_from_random_forged_claims(gossip_seed):
     """This also holds if peers have only a tombstone for the member, or have forgotten it."""
-    rng = random.Random(f"back {seed}")
+    rng = random.Random(f"back {gossip_seed}")
     times = {"gossip_to_dead_time": 2.0, "reap_time": 20.0, "tombstone_time": 60.0}
-    world = cluster("x", "y", "v", seed=seed, **times)
+    world = cluster("x", "y", "v", seed=gossip_seed, **times)
     lies_about_one(world, rng)
     outage(world, rng)
     assert world.run_until(world.agree, 60.0)

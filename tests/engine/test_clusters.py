@@ -3,7 +3,6 @@
 import pytest
 
 from tests.engine.clusters import active, cluster, split, states
-from tests.tiers import first_quick
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.config.settings import Config
 from trio_gossip._model.errors import LocalProtocolError
@@ -49,10 +48,10 @@ def test_the_cluster_converges_after_a_mass_restart_with_lower_incarnations():
     assert world.run_until(world.agree, 5.0)
 
 
-@pytest.mark.parametrize("seed", first_quick(1, range(5)))
-def test_a_split_cluster_heals_automatically(seed):
+@pytest.mark.history(5, quick=1)
+def test_a_split_cluster_heals_automatically(gossip_seed):
     names = [f"n{number}" for number in range(8)]
-    world = cluster(*names, seed=seed)
+    world = cluster(*names, seed=gossip_seed)
     split(world, *names[:4])
     assert world.run_until(lambda: all(len(active(world, name)) == 4 for name in names), 120.0), (
         "each half must see only its own members"
@@ -142,13 +141,13 @@ def test_a_live_member_keeps_its_name_and_both_sides_report_the_conflict():
     assert [event.other for event in twin.seen(NameConflict)] == [holder.address]
 
 
-@pytest.mark.parametrize("seed", first_quick(3, range(20)))
-def test_a_restart_converges_without_waiting_for_the_next_push_pull(seed):
+@pytest.mark.history(20, quick=3)
+def test_a_restart_converges_without_waiting_for_the_next_push_pull(gossip_seed):
     """With 8 members, a retransmit limit of 4 would delay one restart in twenty by up to 21 s."""
-    world = cluster(*[f"n{number}" for number in range(8)], seed=seed)
+    world = cluster(*[f"n{number}" for number in range(8)], seed=gossip_seed)
     world.crash("n3")
-    world.run(1.0 if seed % 2 else 15.0)
-    world.start("n3", address=Address("h-n3", 7947) if seed % 3 else None)
+    world.run(1.0 if gossip_seed % 2 else 15.0)
+    world.start("n3", address=Address("h-n3", 7947) if gossip_seed % 3 else None)
     world.join("n3", "n0")
     assert world.run_until(world.agree, 2.0)
 

@@ -68,8 +68,8 @@ def test_loser_is_ready_only_after_the_holder_has_gone(ending):
     network.run(play, network)
 
 
-@pytest.mark.parametrize("seed", range(3))
-def test_twins_at_two_seeds_cause_few_connections(seed):
+@pytest.mark.history(3)
+def test_twins_at_two_seeds_cause_few_connections(gossip_seed):
     async def play(network):
         async with trio.open_nursery() as nursery:
             members, _ = await start_twins(network, nursery, "ab")
@@ -78,7 +78,7 @@ def test_twins_at_two_seeds_cause_few_connections(seed):
             assert members["a"].statistics().engine.counters["expiring_comparisons"] < 50
             nursery.cancel_scope.cancel()
 
-    network = GossipNetwork(seed)
+    network = GossipNetwork(gossip_seed)
     network.run(play, network)
 
 
@@ -141,8 +141,8 @@ def test_process_that_restarts_after_a_crash_stays_ready(host, vanishes, downtim
     network.run(play, network)
 
 
-@pytest.mark.parametrize("seed", range(4))
-def test_readiness_of_twins_at_two_seeds_does_not_flap(seed):
+@pytest.mark.history(4)
+def test_readiness_of_twins_at_two_seeds_does_not_flap(gossip_seed):
     async def play(network):
         async with trio.open_nursery() as nursery:
             members, _ = await start_twins(network, nursery, "ab")
@@ -156,7 +156,7 @@ def test_readiness_of_twins_at_two_seeds_does_not_flap(seed):
             assert states != [(True, True)]
             nursery.cancel_scope.cancel()
 
-    network = GossipNetwork(seed)
+    network = GossipNetwork(gossip_seed)
     network.run(play, network)
 
 
@@ -236,9 +236,9 @@ def test_loser_gives_up_its_running_job():
     network.run(play, network)
 
 
-@pytest.mark.parametrize("seed", range(6))
-def test_surviving_twin_is_ready_and_has_all_keys_after_a_random_history(seed):
-    rng = random.Random(seed)
+@pytest.mark.history(6)
+def test_surviving_twin_is_ready_and_has_all_keys_after_a_random_history(gossip_seed):
+    rng = random.Random(gossip_seed)
 
     async def play(network):
         async with trio.open_nursery() as nursery:
@@ -262,7 +262,7 @@ def test_surviving_twin_is_ready_and_has_all_keys_after_a_random_history(seed):
             assert all(revoked.get(key) for key in keys)
             nursery.cancel_scope.cancel()
 
-    network = GossipNetwork(seed)
+    network = GossipNetwork(gossip_seed)
     network.run(play, network)
 
 

@@ -314,9 +314,11 @@ async def test_topics_resume_if_only_the_publisher_has_seen_a_failure(world, nur
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(3))
-async def test_a_flapping_link_loses_and_repeats_no_message(world, nursery, far_cluster, seed):
-    rng = random.Random(seed)
+@pytest.mark.history(3)
+async def test_a_flapping_link_loses_and_repeats_no_message(
+    world, nursery, far_cluster, gossip_seed
+):
+    rng = random.Random(gossip_seed)
     a, b = await far_cluster("ab")
     traffic = Traffic(nursery, a, b)
     await trio.sleep(2)

@@ -77,18 +77,18 @@ async def test_a_transfer_goes_on_if_the_peer_closes_after_each_response(
         assert counter(new, "state_exchange_failed") == 0
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.history(4)
 async def test_another_peer_supplies_the_keys_if_the_source_is_lost(
-    gossip_network, monkeypatch, seed
+    gossip_network, monkeypatch, gossip_seed
 ):
-    rng = random.Random(seed)
+    rng = random.Random(gossip_seed)
     async with (
         holders(gossip_network, monkeypatch, rng.uniform(0.1, 0.3)),
         gossip_network.cluster("new", join="a") as new,
     ):
         await trio.sleep(rng.uniform(0, 8))
         assert not new.is_ready
-        if seed % 2:
+        if gossip_seed % 2:
             await gossip_network.crash("a")
         else:
             gossip_network.partition(["a"], ["b", "new"])

@@ -18,7 +18,6 @@ from pydantic import (
     model_serializer,
 )
 
-from tests.tiers import first_quick
 from trio_gossip._api.typed import marks
 from trio_gossip._api.typed.conversion import Codec
 from trio_gossip._api.typed.unset import find_marks
@@ -87,9 +86,9 @@ def outcome(codec, method, value):
     return payload, repr(read), getattr(read, "model_fields_set", None)
 
 
-@pytest.mark.parametrize("seed", first_quick(1, range(4)))
-def test_both_ways_give_the_same_bytes_values_set_fields_and_refusals(seed, monkeypatch):
-    rng = random.Random(seed)
+@pytest.mark.history(4, quick=1)
+def test_both_ways_give_the_same_bytes_values_set_fields_and_refusals(gossip_seed, monkeypatch):
+    rng = random.Random(gossip_seed)
     short, refused = 0, 0
     for _ in range(40):
         kind, make = random_type(rng)

@@ -328,10 +328,10 @@ def test_reclaiming_a_name_after_the_grace_period_requires_a_probe():
     assert ping.address == THIEF
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
-def test_all_members_agree_on_the_address_of_a_replaced_paused_member(seed):
+@pytest.mark.history(3, first=1)
+def test_all_members_agree_on_the_address_of_a_replaced_paused_member(gossip_seed):
     """Members must agree on the address, whether or not they probed the old one."""
-    world = cluster("v", "x", "y", "z", "u", seed=seed)
+    world = cluster("v", "x", "y", "z", "u", seed=gossip_seed)
     world.pause("v")
     world.run(1.0)
     paused = world.processes.pop("v")

@@ -112,28 +112,28 @@ def test_a_crash_is_detected_quickly_when_another_member_reuses_the_port():
 
 @pytest.mark.long
 @pytest.mark.parametrize("seconds", [0.5, 2.0, 5.0, 9.0])
-def test_a_pause_of_up_to_nine_seconds_causes_no_failure(seconds):
-    for seed in range(3):
-        world = idle_cluster(12, seed)
-        world.pause("n003")
-        world.run(seconds)
-        world.resume("n003")
-        world.run(15.0)
-        assert not failures(world)
-        assert world.agree()
+@pytest.mark.history(3)
+def test_a_pause_of_up_to_nine_seconds_causes_no_failure(gossip_seed, seconds):
+    world = idle_cluster(12, gossip_seed)
+    world.pause("n003")
+    world.run(seconds)
+    world.resume("n003")
+    world.run(15.0)
+    assert not failures(world)
+    assert world.agree()
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seconds", [1.0, 2.0, 3.9])
-def test_an_outage_under_four_seconds_causes_no_failure(seconds):
-    for seed in range(3):
-        world = idle_cluster(12, seed)
-        isolate(world, "n003")
-        world.run(seconds)
-        world.links.heal()
-        world.run(15.0)
-        assert not failures(world)
-        assert world.agree()
+@pytest.mark.history(3)
+def test_an_outage_under_four_seconds_causes_no_failure(gossip_seed, seconds):
+    world = idle_cluster(12, gossip_seed)
+    isolate(world, "n003")
+    world.run(seconds)
+    world.links.heal()
+    world.run(15.0)
+    assert not failures(world)
+    assert world.agree()
 
 
 def test_a_short_outage_causes_only_private_suspicions():
@@ -190,15 +190,15 @@ def test_a_one_way_partition_fails_at_most_the_affected_member(way, victims):
 
 
 @pytest.mark.long
-def test_a_member_wrongly_declared_failed_returns_within_two_seconds():
-    for seed in range(4):
-        world = idle_cluster(12, seed)
-        isolate(world, "n003")
-        world.run(8.0)
-        others = [p for name, p in world.processes.items() if name != "n003"]
-        states = {process.engine.member("n003").state for process in others}
-        assert states == {MemberState.FAILED}
-        world.links.heal()
-        began = world.now
-        assert world.run_until(world.agree, 10.0)
-        assert world.now - began < 2.0
+@pytest.mark.history(4)
+def test_a_member_wrongly_declared_failed_returns_within_two_seconds(gossip_seed):
+    world = idle_cluster(12, gossip_seed)
+    isolate(world, "n003")
+    world.run(8.0)
+    others = [p for name, p in world.processes.items() if name != "n003"]
+    states = {process.engine.member("n003").state for process in others}
+    assert states == {MemberState.FAILED}
+    world.links.heal()
+    began = world.now
+    assert world.run_until(world.agree, 10.0)
+    assert world.now - began < 2.0

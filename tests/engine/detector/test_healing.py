@@ -219,19 +219,19 @@ def random_outage(seed):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(12))
-def test_a_returning_host_fails_no_healthy_member(seed):
-    random_outage(seed).assert_harmless()
+@pytest.mark.history(12)
+def test_a_returning_host_fails_no_healthy_member(gossip_seed):
+    random_outage(gossip_seed).assert_harmless()
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(12, 24))
-def test_a_real_failure_during_the_healing_is_detected(seed):
-    outage = random_outage(seed)
+@pytest.mark.history(12, first=12)
+def test_a_real_failure_during_the_healing_is_detected(gossip_seed):
+    outage = random_outage(gossip_seed)
     simulation = outage.simulation
-    simulation.run(random.Random(seed).uniform(0, 1))
+    simulation.run(random.Random(gossip_seed).uniform(0, 1))
     victim = outage.healthy.pop()
-    simulation.crash(victim, host=seed % 2 == 0)
+    simulation.crash(victim, host=gossip_seed % 2 == 0)
     expected = {(name, victim) for name in outage.healthy + outage.away}
     assert simulation.run_until(lambda: expected <= set(outage.failures), 15)
     outage.assert_harmless()

@@ -241,9 +241,10 @@ def count(world, kind):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("seed", "seconds"), [(1, 0.3), (2, 0.6), (3, 1.1)])
-def test_distant_member_is_soon_suspected_no_more(seed, seconds):
-    world = near_cluster(seed)
+@pytest.mark.history(3, first=1)
+def test_distant_member_is_soon_suspected_no_more(gossip_seed):
+    seconds = (1.1, 0.3, 0.6)[gossip_seed % 3]
+    world = near_cluster(gossip_seed)
     delay_packets_of_x(world, seconds)
     world.run(30.0)
     before = count(world, MemberSuspected)
@@ -252,9 +253,10 @@ def test_distant_member_is_soon_suspected_no_more(seed, seconds):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("seed", "names"), [(0, "ax"), (1, "abx"), (2, "abcdefgx")])
-def test_member_whose_buffer_fills_is_not_failed_until_it_vanishes(seed, names):
-    world = near_cluster(seed, names)
+@pytest.mark.history(3)
+def test_member_whose_buffer_fills_is_not_failed_until_it_vanishes(gossip_seed):
+    names = ("ax", "abx", "abcdefgx")[gossip_seed % 3]
+    world = near_cluster(gossip_seed, names)
     for tenths in range(1, 31):
         delay_packets_of_x(world, tenths / 10)
         world.run(0.3)
@@ -265,14 +267,16 @@ def test_member_whose_buffer_fills_is_not_failed_until_it_vanishes(seed, names):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.history(3)
 @pytest.mark.parametrize(
     ("count", "paused", "running"), [(6, (0.3, 5.0), (0.6, 3.0)), (40, (0.3, 0.6), (0.001, 0.02))]
 )
-def test_pauses_do_not_slow_down_a_later_detection(seed, count, paused, running, monkeypatch):
+def test_pauses_do_not_slow_down_a_later_detection(
+    gossip_seed, count, paused, running, monkeypatch
+):
     def detected_at():
-        rng = random.Random(seed)
-        world = near_cluster(seed)
+        rng = random.Random(gossip_seed)
+        world = near_cluster(gossip_seed)
         for _ in range(count):
             world.pause("x")
             world.run(rng.uniform(*paused))

@@ -89,14 +89,14 @@ def test_a_cluster_of_two_declares_a_failure_without_confirmation():
         assert bench.now - started == pytest.approx(seconds, abs=0.01)
 
 
-@pytest.mark.parametrize("seed", range(3))
-def test_a_restart_under_a_new_name_does_not_delay_failing_the_old_name(seed):
+@pytest.mark.history(3)
+def test_a_restart_under_a_new_name_does_not_delay_failing_the_old_name(gossip_seed):
     """One of two members is killed, and restarts at the same address under a new name.
 
     Waiting for a confirmation from the third member would keep the old name for 24 s, or 73 s with
     the WAN profile.
     """
-    world = cluster("a", "old", seed=seed)
+    world = cluster("a", "old", seed=gossip_seed)
     world.run(10.0)
     world.crash("old")
     world.start("new", address=address_of("old"))

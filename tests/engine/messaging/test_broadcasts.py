@@ -7,7 +7,6 @@ import pytest
 
 from tests.engine.bench import Bench, address_of, bench_of_three
 from tests.engine.messaging.fetches import LONG, respond_to_fetch
-from tests.tiers import first_quick
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.events import MessageReceived
 from trio_gossip.codec._services import GAP_RECOVERY_SERVICE
@@ -490,9 +489,9 @@ def test_the_origin_limit_evicts_an_origin_and_delivers_its_held_broadcasts(monk
     assert payloads_of(bench) == [b"1", b"3", b"of c"]
 
 
-@pytest.mark.parametrize("seed", first_quick(3, range(20)))
-def test_random_delay_and_loss_preserve_order_and_leave_nothing_held_back(seed):
-    rng = random.Random(seed)
+@pytest.mark.history(20, quick=3)
+def test_random_delay_and_loss_preserve_order_and_leave_nothing_held_back(gossip_seed):
+    rng = random.Random(gossip_seed)
     bench = ordered()
     arrivals = sorted(
         (0.02 * counter + rng.expovariate(3.0), counter)

@@ -6,7 +6,6 @@ import pytest
 
 from tests.engine.bench import UNPROBED, Bench, address_of, alive
 from tests.engine.exchanging import refusal_of
-from tests.tiers import first_quick
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.config.settings import Config
 from trio_gossip._model.errors import (
@@ -34,9 +33,9 @@ from trio_gossip.codec.messages import (
 from trio_gossip.testing import Simulation
 
 
-@pytest.mark.parametrize("seed", first_quick(1, range(5)))
-def test_broadcasts_reach_most_members_and_are_never_delivered_twice(seed):
-    world = Simulation(seed, duplicate=0.3, reorder=0.3)
+@pytest.mark.history(5, quick=1)
+def test_broadcasts_reach_most_members_and_are_never_delivered_twice(gossip_seed):
+    world = Simulation(gossip_seed, duplicate=0.3, reorder=0.3)
     names = [f"n{number}" for number in range(12)]
     for name in names:
         world.start(name)

@@ -220,11 +220,13 @@ async def test_a_drain_waits_for_outgoing_calls_or_logs_them(members, caplog, se
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.history(2)
 @pytest.mark.parametrize("how", ["ask_any", "ask_any with wait", "ask_owner"])
 @pytest.mark.parametrize("stop", ["leave", "SIGTERM"])
-def test_a_drain_waits_for_an_outgoing_call_that_moves_to_another_member(seed, how, stop, caplog):
-    network, responses = AsyncioNetwork(seed), []
+def test_a_drain_waits_for_an_outgoing_call_that_moves_to_another_member(
+    gossip_seed, how, stop, caplog
+):
+    network, responses = AsyncioNetwork(gossip_seed), []
 
     async def work(_):
         await asyncio.sleep(1)

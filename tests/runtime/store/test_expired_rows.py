@@ -125,9 +125,9 @@ def test_early_drops_are_bounded_and_take_no_room_from_later_ones(monkeypatch, f
 
 
 @pytest.mark.parametrize("clock_error_ms", [0, SKEW_MS // 2, 20_000])
-@pytest.mark.parametrize("seed", range(8))
-def test_processes_that_share_a_file_read_the_newest_saved_value(seed, clock_error_ms):
-    random = Random(seed)
+@pytest.mark.history(8)
+def test_processes_that_share_a_file_read_the_newest_saved_value(gossip_seed, clock_error_ms):
+    random = Random(gossip_seed)
     location = file_of(brief=0)
     now_ms = START_MS
     fastest_ms = now_ms

@@ -63,9 +63,9 @@ async def test_a_flush_waits_on_a_thin_line(pair, has_keys, count, size):
         assert counters(b)["topic_delivered"] == count
 
 
-@pytest.mark.parametrize("seed", range(4))
-async def test_a_flush_outlasts_lost_pings_and_brief_pauses(pair, gossip_network, seed):
-    rng = random.Random(seed)
+@pytest.mark.history(4)
+async def test_a_flush_outlasts_lost_pings_and_brief_pauses(pair, gossip_network, gossip_seed):
+    rng = random.Random(gossip_seed)
 
     async def pause(member):
         await trio.sleep(rng.uniform(0, 3))

@@ -331,9 +331,9 @@ def test_silence_during_a_pause_does_not_count():
     assert run.lost is not None
 
 
-@pytest.mark.parametrize("seed", range(20))
-def test_a_member_serves_only_within_a_lease_of_acks_from_most_hosts(seed):
-    rng = random.Random(seed)
+@pytest.mark.history(20)
+def test_a_member_serves_only_within_a_lease_of_acks_from_most_hosts(gossip_seed):
+    rng = random.Random(gossip_seed)
     peers = ["b1", "b2", "c1", "d1"]
     run = Run("bcd", peers)
     heard_until = dict.fromkeys("bcd", -math.inf)

@@ -28,9 +28,9 @@ def header(number, size):
     return Answer(number, Outcome.ANSWERED, b"", size)
 
 
-@pytest.mark.parametrize("seed", range(30))
-def test_interleaved_payloads_arrive_whole_as_bytes_however_the_reads_fall(seed):
-    rng = random.Random(seed)
+@pytest.mark.history(30)
+def test_interleaved_payloads_arrive_whole_as_bytes_however_the_reads_fall(gossip_seed):
+    rng = random.Random(gossip_seed)
     client = calling(ONE, TWO, THREE)
     frames = [
         *(header(ONE, 200_000), header(TWO, 90_000)),
@@ -41,7 +41,7 @@ def test_interleaved_payloads_arrive_whole_as_bytes_however_the_reads_fall(seed)
     unread = memoryview(encoded(frames))
     while unread:
         size = rng.choice([1, 5, 20, 3000, 17_000, 70_000, client.missing or 1])
-        client.receive_data(unread[:size] if seed % 2 else bytes(unread[:size]))
+        client.receive_data(unread[:size] if gossip_seed % 2 else bytes(unread[:size]))
         unread = unread[size:]
     assert client.results == {ONE: DATA, TWO: DATA[:90_000], THREE: b"short"}
     assert {type(result) for result in client.results.values()} == {bytes}

@@ -39,9 +39,9 @@ def damaged(rng, data):
     return bytes(found)
 
 
-@pytest.mark.parametrize("seed", range(4))
-def test_damaged_messages_raise_nothing(seed):
-    rng = random.Random(seed)
+@pytest.mark.history(4)
+def test_damaged_messages_raise_nothing(gossip_seed):
+    rng = random.Random(gossip_seed)
     world = World()
     serf, host = world.services[NAMES[0]], world.hosts[NAMES[0]]
     for _ in range(3000):

@@ -17,7 +17,6 @@ from tests.services.state.replicas import (
 )
 from tests.services.state.shared_model import THIS, SharedModel
 from tests.services.state.world import START_MS, StateWorld
-from tests.tiers import first_quick
 from trio_gossip.services._state.reconcile import answer_untrusted
 from trio_gossip.services._state.records import Outcome, Record, Scope
 from trio_gossip.services._state.shared import CENTURY_MS, SharedStore
@@ -159,15 +158,17 @@ def test_a_long_value_is_not_kept_after_its_deletion():
 # -- random histories ------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("first", first_quick(1, range(0, 100, 5)))
-def test_no_key_is_lost_or_resurrected_despite_clock_skew_and_isolation(first):
-    assert not any(SharedModel(seed).run() for seed in range(first, first + 5))
+@pytest.mark.history(100, quick=5)
+def test_no_key_is_lost_or_resurrected_despite_clock_skew_and_isolation(gossip_seed):
+    assert not SharedModel(gossip_seed).run()
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("limits", [{"deletions": 2}, {"records": 24, "owner_records": 8}])
-def test_collecting_tombstones_may_resurrect_keys_but_loses_none(limits):
-    found = set().union(*(SharedModel(seed, **limits).run() for seed in range(40)))
+@pytest.mark.history(1)
+def test_collecting_tombstones_may_resurrect_keys_but_loses_none(gossip_seed, limits):
+    seeds = range(gossip_seed, gossip_seed + 40)
+    found = set().union(*(SharedModel(seed, **limits).run() for seed in seeds))
     assert "late" in found, "the runs must include a collected tombstone"
     assert found <= {"early", "late"}
 

@@ -123,8 +123,10 @@ def test_restarts_from_files_neither_lose_nor_resurrect_a_key(gossip_seed):
 
 @pytest.mark.long
 @pytest.mark.parametrize("limits", [{"deletions": 2}, {"records": 24, "owner_records": 8}])
-def test_a_file_may_resurrect_a_key_whose_tombstone_is_gone_but_loses_none(limits):
-    found = set().union(*(StoredModel(seed, **limits).run() for seed in range(20)))
+@pytest.mark.history(1)
+def test_a_file_may_resurrect_a_key_whose_tombstone_is_gone_but_loses_none(gossip_seed, limits):
+    seeds = range(gossip_seed, gossip_seed + 20)
+    found = set().union(*(StoredModel(seed, **limits).run() for seed in seeds))
     assert "late" in found, "the runs must include a collected tombstone"
     assert found <= {"early", "late"}
 

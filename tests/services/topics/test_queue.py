@@ -14,9 +14,9 @@ def cost(item):
     return ITEM_OVERHEAD + (0 if isinstance(item, Gap) else len(item.payload))
 
 
-@pytest.mark.parametrize("seed", range(3))
-def test_a_queue_accepts_exactly_what_fits_although_its_readers_count_nothing(seed):
-    rng = random.Random(seed)
+@pytest.mark.history(3)
+def test_a_queue_accepts_exactly_what_fits_although_its_readers_count_nothing(gossip_seed):
+    rng = random.Random(gossip_seed)
     queue = MessageQueue(LIMIT, yields_gaps=True)
     for step in range(500):
         sizes = [rng.randrange(300) for _ in range(rng.randint(1, 5))]

@@ -46,9 +46,11 @@ def test_a_correct_cluster_passes_and_exercises_every_applicable_checker():
 
 
 @pytest.mark.parametrize("detector", ["memberlist", "evidence"])
-@pytest.mark.parametrize("seed", range(4))
-def test_small_clusters_cause_no_violation(seed: int, detector: str):
-    story = Story(*ALL, seed=seed, names="abcdefgh"[: 1 + seed], detector=detector)
+@pytest.mark.history(4)
+def test_small_clusters_cause_no_violation(gossip_seed: int, detector: str):
+    story = Story(
+        *ALL, seed=gossip_seed, names="abcdefgh"[: 1 + gossip_seed % 4], detector=detector
+    )
     story.form()
     story.simulation.run(20.0)
     story.settle(60.0)

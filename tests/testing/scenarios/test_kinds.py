@@ -97,9 +97,9 @@ LINK_FAULTS = (
 )
 
 
-@pytest.mark.parametrize("seed", range(20))
-def test_overlapping_steps_can_be_undone_in_any_order(seed: int) -> None:
-    rng = random.Random(seed)
+@pytest.mark.history(20)
+def test_overlapping_steps_can_be_undone_in_any_order(gossip_seed: int) -> None:
+    rng = random.Random(gossip_seed)
     made = stage()
     before = state(made)
     made.simulation.excuses.excuse(None, 1e9)

@@ -29,9 +29,9 @@ ISOLATED = Step(at=5.0, kind="isolated", names=("n11",), seconds=8.0)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(6))
-def test_shrinking_keeps_only_the_steps_that_the_failure_needs(seed: int) -> None:
-    scenario = large(CRASH, FLOOD, ISOLATED, seed=seed)
+@pytest.mark.history(6)
+def test_shrinking_keeps_only_the_steps_that_the_failure_needs(gossip_seed: int) -> None:
+    scenario = large(CRASH, FLOOD, ISOLATED, seed=gossip_seed)
     small = shrink(scenario, lambda s: kinds(s) >= {"crash", "isolated"})
     assert sorted(step.kind for step in small.steps) == ["crash", "isolated"]
     assert small.nodes == 2

@@ -16,9 +16,9 @@ def received(simulation: Simulation, name: str, sender: str) -> list[int]:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(5))
-def test_each_member_gets_all_broadcasts_of_each_sender_in_order(seed: int) -> None:
-    simulation = clustered(seed, loss=0.2)
+@pytest.mark.history(5)
+def test_each_member_gets_all_broadcasts_of_each_sender_in_order(gossip_seed: int) -> None:
+    simulation = clustered(gossip_seed, loss=0.2)
     send_broadcasts(simulation, 200, 50.0)
     simulation.run(HOLD_BACK_SECONDS)
     for sender in SENDERS:

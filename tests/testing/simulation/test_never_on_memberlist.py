@@ -17,7 +17,6 @@ from tests.testing.simulation.go_member import (
     USER,
     GoMember,
 )
-from tests.tiers import first_quick
 from trio_gossip import Config, JoinError, NameTakenError, open_cluster
 from trio_gossip._model.addresses import Address
 from trio_gossip.codec._memberlist import MemberlistCodec
@@ -47,9 +46,9 @@ def encode_as_go(claim):
     return data.replace(short, b"\xb0" + bytes(10) + b"\xff\xff" + short[1:])
 
 
-@pytest.mark.parametrize("seed", first_quick(1, range(3)))
-def test_all_traffic_sent_under_faults_is_valid_for_memberlist(seed):
-    simulation, go = formed(seed, loss=0.1, duplicate=0.05)
+@pytest.mark.history(3, quick=1)
+def test_all_traffic_sent_under_faults_is_valid_for_memberlist(gossip_seed):
+    simulation, go = formed(gossip_seed, loss=0.1, duplicate=0.05)
     for number in range(400):
         simulation.do(NAMES[number % 3], "broadcast", b"%d" % number)
     simulation.do(NAMES[1], "update_meta", b"x" * 512)

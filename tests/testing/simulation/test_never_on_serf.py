@@ -8,7 +8,6 @@ import msgpack
 import pytest
 
 from tests.testing.simulation.go_member import COMPOUND, DEAD, NAMES, USER, GoMember
-from tests.tiers import first_quick
 from trio_gossip.codec._services import SERF_SERVICE
 from trio_gossip.services._serf.events import Announce
 from trio_gossip.services._serf.queries import Ask
@@ -67,9 +66,9 @@ class Agent(GoMember):
         assert len(data) < {EVENT: 512, QUERY: 1024, RESPONSE: 1024}.get(kind, 400)
 
 
-@pytest.mark.parametrize("seed", first_quick(1, range(3)))
-def test_all_traffic_sent_under_faults_is_safe_for_serf_agents(seed):
-    simulation = Simulation(seed, loss=0.1, duplicate=0.05)
+@pytest.mark.history(3, quick=1)
+def test_all_traffic_sent_under_faults_is_safe_for_serf_agents(gossip_seed):
+    simulation = Simulation(gossip_seed, loss=0.1, duplicate=0.05)
     agent = Agent(simulation)
     for name in NAMES:
         simulation.start(name, wire="serf")

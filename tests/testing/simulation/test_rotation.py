@@ -25,7 +25,6 @@ from trio_gossip.testing.sealed import key_of
 
 pytestmark = pytest.mark.long
 
-SOME = range(3)
 ALL = range(200)
 PART = 20
 LOSS = 0.05
@@ -58,14 +57,16 @@ def check_lossy(seed: int) -> None:
     )
 
 
-@pytest.mark.parametrize("seed", SOME)
-def test_a_rotation_under_load_loses_nothing_and_raises_no_suspicion(seed: int) -> None:
-    check_lossless(seed)
+@pytest.mark.history(3)
+def test_a_rotation_under_load_loses_nothing_and_raises_no_suspicion(gossip_seed: int) -> None:
+    check_lossless(gossip_seed)
 
 
-@pytest.mark.parametrize("seed", SOME)
-def test_a_rotation_under_packet_loss_loses_no_message_and_raises_no_suspicion(seed: int) -> None:
-    check_lossy(seed)
+@pytest.mark.history(3)
+def test_a_rotation_under_packet_loss_loses_no_message_and_raises_no_suspicion(
+    gossip_seed: int,
+) -> None:
+    check_lossy(gossip_seed)
 
 
 @pytest.mark.slow
@@ -110,9 +111,9 @@ def assert_rejoins_with_new_key(simulation: Simulation, limit: float = 90.0) -> 
     assert simulation.run_until(is_back, limit)
 
 
-@pytest.mark.parametrize("seed", range(3))
-def test_a_member_down_during_a_rotation_gets_the_new_key_when_it_joins(seed: int) -> None:
-    simulation = sealed_cluster(seed)
+@pytest.mark.history(3)
+def test_a_member_down_during_a_rotation_gets_the_new_key_when_it_joins(gossip_seed: int) -> None:
+    simulation = sealed_cluster(gossip_seed)
     simulation.crash("n4")
     rotated_without(simulation, "n4")
     simulation.start("n4")
@@ -120,9 +121,9 @@ def test_a_member_down_during_a_rotation_gets_the_new_key_when_it_joins(seed: in
     assert_rejoins_with_new_key(simulation, 5.0)
 
 
-@pytest.mark.parametrize("seed", range(3))
-def test_a_member_partitioned_during_a_rotation_gets_the_new_key(seed: int) -> None:
-    simulation = sealed_cluster(seed)
+@pytest.mark.history(3)
+def test_a_member_partitioned_during_a_rotation_gets_the_new_key(gossip_seed: int) -> None:
+    simulation = sealed_cluster(gossip_seed)
     cut = [(a, b) for a in NAMES for b in NAMES if (a == "n4") != (b == "n4")]
     simulation.links.cut(cut)
     rotated_without(simulation, "n4")
@@ -130,26 +131,26 @@ def test_a_member_partitioned_during_a_rotation_gets_the_new_key(seed: int) -> N
     assert_rejoins_with_new_key(simulation)
 
 
-@pytest.mark.parametrize("seed", range(3))
-def test_a_member_paused_during_a_rotation_gets_the_new_key(seed: int) -> None:
-    simulation = sealed_cluster(seed)
+@pytest.mark.history(3)
+def test_a_member_paused_during_a_rotation_gets_the_new_key(gossip_seed: int) -> None:
+    simulation = sealed_cluster(gossip_seed)
     simulation.pause("n4")
     rotated_without(simulation, "n4")
     simulation.resume("n4")
     assert_rejoins_with_new_key(simulation)
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.history(3)
 def test_members_that_missed_a_rotation_do_not_declare_each_other_failed(
-    seed: int,
+    gossip_seed: int,
 ) -> None:
     """The first member to get the new key must still accept traffic under its previous key."""
-    simulation = sealed_cluster(seed)
+    simulation = sealed_cluster(gossip_seed)
     away = {"n4", "n5", "n6"}
     simulation.links.cut([(a, b) for a in NAMES for b in NAMES if (a in away) != (b in away)])
     rotated_without(simulation, *sorted(away))
     simulation.run(90.0)  # both sides have settled
-    listened = Outcome(seed)
+    listened = Outcome(gossip_seed)
     simulation.observe(Listener(listened))
     simulation.links.heal()
     assert_rejoins_with_new_key(simulation)

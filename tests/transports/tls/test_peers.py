@@ -9,7 +9,6 @@ import pytest
 import trio
 import trio.testing
 
-from tests.tiers import first_quick
 from tests.transports.tls_helpers import (
     CA,
     OTHER_CA,
@@ -247,9 +246,9 @@ def first_message(context, received=b"", **side):
     return outgoing.read()
 
 
-@pytest.mark.parametrize("seed", first_quick(1, range(2)))
-async def test_garbage_from_a_client_ends_only_its_own_connection(seed, caplog, pair):
-    rng = random.Random(seed)
+@pytest.mark.history(2, quick=1)
+async def test_garbage_from_a_client_ends_only_its_own_connection(gossip_seed, caplog, pair):
+    rng = random.Random(gossip_seed)
     hello = first_message(named("a")[1])
     for _ in range(100):
         stream = await pair.inner[0].open_stream(pair.right.local_address)
