@@ -22,6 +22,7 @@ from tests.own_network import can_have_own_network, enter_own_network
 from tests.runtime.world import World
 from tests.soak_histories import parametrize_history
 from tests.socket_folders import short_folder
+from tests.storms import failing_on_storms
 from trio_gossip.testing.plugin import _mark_run
 from trio_gossip.testing.scheduling import repeatable_scheduling
 
@@ -86,6 +87,15 @@ def pytest_collection():
 
 def pytest_generate_tests(metafunc) -> None:
     parametrize_history(metafunc)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item):
+    """Fail a random history on a storm of packets."""
+    if item.get_closest_marker("history") is None:
+        return (yield)
+    with failing_on_storms():
+        return (yield)
 
 
 def pytest_collection_finish() -> None:
