@@ -15,7 +15,7 @@ from trio_gossip_transports import MemoryTransport
 PACKETS_MAX = 800
 """Maximum number of packets from one process to one address within a second of the test's clock.
 
-The busiest history in a sample of all kinds sent 80. A storm over a round trip of 1 ms sends 1,000.
+The busiest of 100 sampled histories sent 98. A storm over a round trip of 1 ms sends 1,000.
 """
 
 
