@@ -5,6 +5,7 @@ from contextlib import suppress
 from unittest.mock import patch
 
 import pytest
+import trio
 
 from tests.web.live_page import ask
 from trio_gossip import ClusterStoppedError, open_member, start_member
@@ -35,6 +36,16 @@ async def test_the_probe_fails_and_only_a_failure_is_logged(world, caplog, error
         await a.wait_member("nobody")
     assert (await ask(app, "/livez"))[0] == 503
     assert errors_in(caplog) == lines
+
+
+async def test_the_error_is_logged_even_if_the_loop_cannot_be_woken(world, caplog):
+    a = await world.start("a")
+    await trio.sleep(1.1)
+    a._driver._waiting.deadline = float("inf")
+    with patch.object(trio.CancelScope, "cancel", side_effect=MemoryError):
+        interrupt_call(a)
+    await trio.sleep(20)
+    assert errors_in(caplog) == [LINE]
 
 
 @pytest.mark.sockets
