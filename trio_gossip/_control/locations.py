@@ -115,6 +115,9 @@ class Location:
             return
         if self._is_closed:  # this thread was abandoned at the stop, which has removed the file
             return
+        self._reopen()
+
+    def _reopen(self) -> None:
         self._close_listener()
         try:
             self.listener = self._listen()

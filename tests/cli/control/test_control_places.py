@@ -16,7 +16,7 @@ from tests.cli.control.control_helpers import serving
 from trio_gossip._control import locations as module
 from trio_gossip._control.discovery import find
 from trio_gossip._control.listening import listen, listens
-from trio_gossip._control.locations import open_locations
+from trio_gossip._control.locations import Location, open_locations
 from trio_gossip._util.text import BadInputError
 
 pytestmark = pytest.mark.sockets
@@ -206,7 +206,7 @@ async def test_a_deleted_control_socket_is_recreated(socket_folder, autojump_clo
 
 
 def test_a_check_that_runs_after_the_stop_creates_no_socket():
-    location = locations.Location(lambda: pytest.fail("it has listened again"))
+    location = Location(lambda: pytest.fail("it has listened again"))
     location.close()
     location.ensure_listening()
     assert location.listener is None
