@@ -22,15 +22,25 @@ FIRING = 'ALERTS{alertname="GossipSplit", alertstate="firing"}'
 
 
 class Pod(NamedTuple):
-    """A member, with the seconds at which it joins, leaves, and moves to a split's other side."""
+    """A member, with the seconds at which it joins, leaves, and moves to a split's other side.
+
+    Members with the same ``host`` are the workers of one target. Any other is a target of its own.
+    """
 
     joins: float = 0
     leaves: float = math.inf
     splits: float = math.inf
+    host: str | None = None
 
     def sees(self, other, second):
         is_same_side = (second < self.splits) == (second < other.splits)
         return is_same_side and other.joins <= second < other.leaves
+
+
+def recycled(host, lifetime, *, gap=0, splits=math.inf):
+    """Return all generations of a host's two workers. A replacement takes ``gap`` seconds."""
+    starts = range(-lifetime, MINUTES * 60, lifetime // 2)
+    return [Pod(start + gap, start + lifetime, splits, host) for start in starts]
 
 
 STEADY = [Pod()] * 3
@@ -43,6 +53,13 @@ SCALING = {
     + [Pod(leaves=second + 5) for second in STEPS],
     "down, with replaced workers": [Pod(leaves=second) for second in STEPS]
     + [Pod(joins=second, leaves=second + 60) for second in STEPS[::5]],
+    "more workers": [Pod(host="a")] + [Pod(joins=second, host="a") for second in STEPS],
+    "fewer workers": [Pod(host="a")] + [Pod(leaves=second, host="a") for second in STEPS],
+    "workers move to another host": [Pod(host="a"), Pod(host="b")]
+    + [Pod(leaves=second, host="a") for second in STEPS]
+    + [Pod(joins=second, host="b") for second in STEPS],
+    "recycled workers": recycled("a", 40, gap=3) + recycled("b", 90, gap=3),
+    "down, with recycled workers": [Pod(leaves=second) for second in STEPS] + recycled("a", 40),
 }
 SPLITS = {
     "old members": [Pod(splits=CHANGE_AT)] * 3,
@@ -68,21 +85,28 @@ def metrics_of(number, pods, second, *, lists_failed):
 
 
 def scrape(pods, interval, *, lists_failed=False):
-    """Return series with a step of a second, for which each pod is scraped at its own moments."""
+    """Return series with a step of a second, for which each target has its own scrape times."""
     random = Random(0)
     series = {}
+    offsets = {}
+    stale_after = {}
     for number, pod in enumerate(pods):
-        for second in range(random.randrange(interval), MINUTES * 60, interval):
+        instance = pod.host or number
+        offset = offsets.setdefault(instance, random.randrange(interval))
+        source = f'job="gossip",instance="{instance}",member="{number}"'
+        for second in range(offset, MINUTES * 60, interval):
             if not pod.joins <= second < pod.leaves:
                 continue
             metrics = metrics_of(number, pods, second, lists_failed=lists_failed)
             for (metric, labels), value in metrics.items():
-                name = f'{PREFIX}{metric}{{job="gossip",member="{number}",{labels}}}'
+                name = f"{PREFIX}{metric}{{{source},{labels}}}"
                 series.setdefault(name, {})[second] = value
+                # A worker's target stays, so the next scrape ends the series.
+                stale_after[name] = 1 if pod.host else STALE_AFTER
 
     inputs = []
     for name, samples in series.items():
-        end = max(samples) + math.ceil(STALE_AFTER * interval)
+        end = max(samples) + math.ceil(stale_after[name] * interval)
         values = " ".join(str(samples.get(second, "_")) for second in range(end))
         inputs.append({"series": name, "values": f"{values} stale"})
     return inputs
@@ -122,6 +146,13 @@ def test_scaling_is_not_a_split(tmp_path, interval, scaling):
 def test_partial_lists_are_a_split_two_minutes_after_their_scrape(tmp_path, interval, split):
     series = scrape(STEADY + SPLITS[split], interval)
     check_split_is_reported(tmp_path, series, since=CHANGE_AT + interval + 120)
+
+
+@pytest.mark.parametrize("lifetime", [40, 90, 180])
+@at_each_interval
+def test_a_split_is_reported_although_all_workers_are_recycled(tmp_path, interval, lifetime):
+    workers = recycled("a", lifetime) + recycled("b", lifetime, splits=CHANGE_AT)
+    check_split_is_reported(tmp_path, scrape(workers, interval), since=CHANGE_AT + interval + 120)
 
 
 @at_each_interval
