@@ -13,7 +13,7 @@ def idle_cluster(count, seed, **changes):
     """Return a cluster that has idled for a few seconds. The probe phase varies with ``seed``."""
     world = Simulation(seed)
     world.start_converged([f"n{number:03}" for number in range(count)], **changes)
-    world.run(3.0 + seed * 0.137)
+    world.run(3.0 + (seed % 100) * 0.137)
     return world
 
 
