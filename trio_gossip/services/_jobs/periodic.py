@@ -212,10 +212,8 @@ class PeriodicDuty(Duty):
             return
 
         self._report_lost_run()
-        if action not in (
-            Action.START,
-            Action.RESUME,
-        ):  # later periods may still be owed or skipped
+        may_owe_later_periods = action in (Action.START, Action.RESUME)
+        if not may_owe_later_periods:
             self._board.follow(self.job)
         if action is Action.SET_BACK:
             self._observer.set_back(self.spec.key, self._before.position, wall)
