@@ -68,6 +68,9 @@ class Program:
     def wait(self):
         return self.process.wait(PATIENCE)
 
+    def suspend(self):
+        os.killpg(self.process.pid, signal.SIGSTOP)
+
     def press_ctrl_c(self):
         os.killpg(self.process.pid, signal.SIGINT)
 
