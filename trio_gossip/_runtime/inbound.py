@@ -37,6 +37,18 @@ class SilentStream(NamedTuple):
     exchange: ExchangeId
 
 
+class _Reservations(NamedTuple):
+    """The slots of each host's members.
+
+    Attributes:
+        needed: The slots whose streams no other host evicts.
+        additional: Those of them that do not count among the shared slots.
+    """
+
+    needed: Counter[str]
+    additional: Counter[str]
+
+
 class InboundSlots:
     """The count of inbound streams by source host."""
 
@@ -47,10 +59,8 @@ class InboundSlots:
         """Each host's silent streams, oldest first."""
         self._sources: dict[str, str] = {}
         """The host from which a member connects, if it advertises another one."""
-        self._reserved: Counter[str] | None = None
+        self._reserved: _Reservations | None = None
         """The reserved slots of each host, or None if they have to be counted again."""
-        self._is_cluster_small = True
-        """Whether all members fit into one host's share. Their slots are then not additional."""
 
     def record_source(self, member: Member, host: str) -> None:
         """Record that a member connects from ``host``, which may be a NAT gateway or a proxy."""
@@ -69,9 +79,7 @@ class InboundSlots:
         # Usually the stream fits even without reservations, which saves a pass over all members.
         if _fits(self._open[host], self._total):
             return True
-        reserved = self._reservations(members)
-        if self._is_cluster_small:
-            return False
+        reserved = self._reservations(members).additional
         if self._open[host] < reserved[host]:
             return True
         # The streams beyond each host's reserved slots compete for the shared ones.
@@ -91,20 +99,21 @@ class InboundSlots:
         # In a mass join these streams are in their handshakes, and the newest has least to lose.
         return SilentStream(loser, next(reversed(silent)))
 
-    def _host_with_most_silent(self, host: str, reserved: Counter[str]) -> str:
+    def _host_with_most_silent(self, host: str, reserved: _Reservations) -> str:
         """Return the host with the most silent streams beyond those that its members need.
 
-        A new stream of ``host`` counts too. Of equal hosts, the one that came last is chosen.
+        A new stream of ``host`` counts too. Of equal hosts, the one that came last is chosen, or
+        the members of a mass join would keep evicting each other before any handshake ends.
         """
-        own_maximum = INBOUND_PER_HOST_MAX + (0 if self._is_cluster_small else reserved[host])
-        if self._open[host] >= own_maximum:
+        if self._open[host] >= INBOUND_PER_HOST_MAX + reserved.additional[host]:
             return host
 
         def surplus(candidate: str) -> int:
             silent = len(self._silent.get(candidate, ()))
-            return min(silent, self._open[candidate] - reserved[candidate])
+            return min(silent, self._open[candidate] - reserved.needed[candidate])
 
         greediest = max(reversed(self._silent), key=surplus, default=host)
+        # Not below 0, or a member with slots to spare would evict another that uses all its own.
         own_surplus = max(surplus(host) + 1, 0)
         return greediest if surplus(greediest) > own_surplus else host
 
@@ -121,18 +130,21 @@ class InboundSlots:
         if not silent:
             del self._silent[host]
 
-    def _reservations(self, members: Callable[[], Sequence[Member]]) -> Counter[str]:
-        """Return the reserved slots of each host, and count them if the members have changed."""
+    def _reservations(self, members: Callable[[], Sequence[Member]]) -> _Reservations:
         if self._reserved is None:
-            active = members()
-            self._is_cluster_small = RESERVED_PER_MEMBER * len(active) <= INBOUND_PER_HOST_MAX
-            self._reserved = Counter()
-            for member in active:
-                # The advertised host keeps its slots, so that a forged name takes none away.
-                advertised = member.address.host
-                for host in {advertised, self._sources.get(member.name, advertised)}:
-                    self._reserved[host] += RESERVED_PER_MEMBER
+            self._reserved = self._reserve(members())
         return self._reserved
+
+    def _reserve(self, members: Sequence[Member]) -> _Reservations:
+        """Count the slots that each host needs for its members."""
+        needed = Counter[str]()
+        for member in members:
+            # The advertised host keeps its slots, so that a forged name takes none away.
+            advertised = member.address.host
+            for host in {advertised, self._sources.get(member.name, advertised)}:
+                needed[host] += RESERVED_PER_MEMBER
+        fits_one_share = RESERVED_PER_MEMBER * len(members) <= INBOUND_PER_HOST_MAX
+        return _Reservations(needed, additional=Counter() if fits_one_share else needed)
 
     def acquire(self, host: str) -> None:
         """Count a new stream."""
