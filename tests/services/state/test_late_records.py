@@ -86,6 +86,33 @@ def test_a_value_that_lacked_room_is_not_taken_for_deleted_until_it_has_been_sto
     assert shown(peer) == {}
 
 
+@pytest.mark.parametrize("tombstone", ["expired", "stored", "late"])
+def test_a_value_that_lacked_room_does_not_come_back_after_its_deletion(tombstone):
+    waiting = written(2, "k")
+    horizon = written(9 if tombstone == "late" else 3, "first", None)
+    deletion = written(4, "k", None, ms=NOW if tombstone == "expired" else LATER)
+    peer = holding(written(1, "first"), waiting, horizon, deletion, records=1)
+    peer.collect(now_ms=LATER + 1000)
+    peer.receive(waiting, now_ms=LATER + 1000)
+    assert shown(peer) == {}
+
+
+def test_a_deletion_spares_the_later_value_of_its_key_that_lacked_room():
+    old = written(2, "k", b"old")
+    new = written(4, "k", b"new")
+    deletions = [written(3, "k", None), written(9, "first", None)]
+    peer = holding(written(1, "first"), old, new, *deletions, records=1)
+    assert peer.receive(old, now_ms=LATER) is Outcome.KNOWN
+    assert peer.receive(new, now_ms=LATER) is Outcome.STORED
+
+
+@pytest.mark.parametrize("versions", [(2, 3), (3, 2)])
+def test_neither_of_two_values_of_a_key_that_lacked_room_is_taken_for_deleted(versions):
+    waiting = [written(version, "k") for version in versions]
+    peer = holding(written(1, "first"), *waiting, written(9, "first", None), records=1)
+    assert peer.receive(waiting[0], now_ms=LATER) is Outcome.STORED
+
+
 def test_the_expiry_of_a_tombstone_spares_the_value_that_has_replaced_it():
     owner = made("a", Scope.STATE)
     owner.set("k", b"old", now_ms=NOW)

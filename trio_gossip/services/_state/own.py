@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from trio_gossip.services._state.wire import Announced
 
 WAITING_MAX: Final = 65_536
-"""Maximum number of per-member records that are remembered, by hash, as rejected for lack of space.
+"""Maximum number of per-member keys that are remembered, by hash, as rejected for lack of space.
 The oldest is evicted, and is then treated as deleted if it arrives again after equally recent
 tombstones have been dropped.
 """
@@ -74,8 +74,8 @@ class OwnStore(Store):
         """The highest version in each owner's current generation."""
         self._reborn_ms = -REBIRTH_MS
         """The wall time at which a peer's record last forced a new generation."""
-        self._waiting: LRUDict[int, None] = LRUDict()
-        """The hashes of the records that were rejected for lack of room."""
+        self._waiting: LRUDict[int, range] = LRUDict()
+        """The span of versions that were rejected for lack of room, by the hash of their key."""
         self._expiring: list[_Expiry] = []
         """A heap of expiry times. An entry is stale if its slot has changed since."""
 
@@ -177,6 +177,9 @@ class OwnStore(Store):
 
     def _merge(self, record: Record, now_ms: int, *, is_horizon: bool) -> Outcome:
         """Store a record of its owner's current generation, or keep it as the horizon, if new."""
+        if not record.is_live:
+            # The tombstone may not be kept, so it could not stop a rejected value that comes again.
+            self._stop_waiting(record, below=record.version)
         if self.is_expired(record, now_ms, is_horizon=is_horizon):
             # Peers drop this tombstone too, so only its effect and the horizon are kept.
             outcome = self._learn_horizon(record)
@@ -195,12 +198,10 @@ class OwnStore(Store):
         exceeded_limit = self._make_room(record, _RECEIVED_SHARES)
         if exceeded_limit:
             self.increment("state_full")
-            self._waiting.put(self.term(record), None, WAITING_MAX)
+            self._start_waiting(record)
             return Outcome.REJECTED
-        # Once stored, the record can only go missing by a deletion. The test for emptiness just
-        # saves the hash: there would be nothing to remove.
-        if self._waiting:
-            self._waiting.pop(self.term(record), None)
+        # Once stored, the record can only go missing by a deletion.
+        self._stop_waiting(record, below=record.version + 1)
         self._store(record)
         return Outcome.STORED
 
@@ -209,7 +210,32 @@ class OwnStore(Store):
         if held is not None and held.is_live:
             return False  # a later tombstone of this key would have removed that older value
         # A record that was rejected for lack of room is missing for another reason.
-        return self._is_late(record) and self.term(record) not in self._waiting
+        return self._is_late(record) and not self._is_waiting(record)
+
+    def _key_hash(self, record: Record) -> int:
+        """Return a hash that all versions of a key share within one generation of its owner."""
+        return self.term(Record(record.writer, record.gen, 0, record.key, 0, b""))
+
+    def _is_waiting(self, record: Record) -> bool:
+        """Return whether a record may be missing here only for lack of room."""
+        return record.version in self._waiting.get(self._key_hash(record), ())
+
+    def _start_waiting(self, record: Record) -> None:
+        """Remember that a record was rejected for lack of room."""
+        key_hash = self._key_hash(record)
+        versions = range(record.version, record.version + 1)
+        if earlier := self._waiting.get(key_hash):
+            versions = range(min(earlier.start, versions.start), max(earlier.stop, versions.stop))
+        self._waiting.put(key_hash, versions, WAITING_MAX)
+
+    def _stop_waiting(self, record: Record, *, below: int) -> None:
+        """Forget the rejected versions of a record's key that are less than ``below``."""
+        if not self._waiting:
+            return  # the usual case, which needs no hash
+        key_hash = self._key_hash(record)
+        versions = self._waiting.pop(key_hash, range(0))
+        if remaining := range(max(versions.start, below), versions.stop):
+            self._waiting.put(key_hash, remaining, WAITING_MAX)
 
     def _is_late(self, record: Record) -> bool:
         """Return whether a tombstone for the record's key may already have been dropped here."""
