@@ -146,14 +146,15 @@ def test_readiness_of_twins_at_two_seeds_does_not_flap(gossip_seed):
     async def play(network):
         async with trio.open_nursery() as nursery:
             members, _ = await start_twins(network, nursery, "ab")
-            states = []
+            # A twin may learn late that it has lost: a seed tells it only if the claim that the
+            # seed happens to verify came directly from that twin.
+            losers = set()
             for _ in range(600):
                 await trio.sleep(0.1)
-                state = (members["x"].is_ready, members["y"].is_ready)
-                if states[-1:] != [state]:
-                    states.append(state)
-            assert len(states) == 1, states
-            assert states != [(True, True)]
+                unready = {twin for twin in "xy" if not members[twin].is_ready}
+                assert losers <= unready, "a loser became ready again"
+                losers = unready
+            assert losers
             nursery.cancel_scope.cancel()
 
     network = GossipNetwork(gossip_seed)
