@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import inspect
 import re
 import tomllib
 from collections.abc import Iterator
@@ -13,13 +14,14 @@ from pathlib import Path
 
 import attrs
 
+from trio_gossip._model.config import detector, settings
 from trio_gossip._model.config.settings import Config
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 PACKAGES = (ROOT / "trio_gossip", ROOT / "transports" / "trio_gossip_transports")
 COUNTERS = ROOT / "docs" / "counters.toml"
 INTERNAL_TIMERS = frozenset(
-    tomllib.loads(Path(__file__).with_name("internal_timers.toml").read_text())["names"]
+    tomllib.loads(Path(__file__).with_name("internal_timers.toml").read_text("utf-8"))["names"]
 )
 BOUND = re.compile(
     r"(_MAX|_KEPT|_BURST|_RATE|_PER_SECOND|_AT_ONCE|BACKLOG|WINDOW|TRIES)$|\.HELD_"
@@ -96,19 +98,31 @@ def listed(wanted: str) -> list[str]:
 @cache
 def documented() -> dict[str, str]:
     """Return the docstring of each constant and setting, or an empty string if it has none."""
-    found: dict[str, str] = {}
+    found = {f"Config.{name}": meaning for name, meaning in documented_settings().items()}
     for module, tree in _modules():
-        configs = [node for node in tree.body if isinstance(node, ast.ClassDef)]
-        settings = [node.body for node in configs if node.name in ("DetectorConfig", "Config")]
-        for owner, body in [(module, tree.body), *(("Config", body) for body in settings)]:
-            for node, after in pairwise([*body, ast.Pass()]):
-                targets = [node.target] if isinstance(node, ast.AnnAssign) else []
-                targets += node.targets if isinstance(node, ast.Assign) else []
-                meaning = _texts(after.value) if isinstance(after, ast.Expr) else ()
-                for target in targets:
-                    if isinstance(target, ast.Name):
-                        found[f"{owner}.{target.id}"] = " ".join("".join(meaning).split())
+        found |= {f"{module}.{name}": meaning for name, meaning in _docstrings(tree.body)}
     return found
+
+
+def documented_settings() -> dict[str, str]:
+    """Return the docstring of each field of ``Config``, without parsing the whole source."""
+    found: dict[str, str] = {}
+    for module in (settings, detector):
+        for node in ast.parse(inspect.getsource(module)).body:
+            if isinstance(node, ast.ClassDef) and node.name in ("Config", "DetectorConfig"):
+                found.update(_docstrings(node.body))
+    return found
+
+
+def _docstrings(body: list[ast.stmt]) -> Iterator[tuple[str, str]]:
+    """Yield each name that a module or a class assigns, with its docstring as one line."""
+    for node, after in pairwise([*body, ast.Pass()]):
+        targets = [node.target] if isinstance(node, ast.AnnAssign) else []
+        targets += node.targets if isinstance(node, ast.Assign) else []
+        meaning = _texts(after.value) if isinstance(after, ast.Expr) else ()
+        for target in targets:
+            if isinstance(target, ast.Name):
+                yield target.id, " ".join("".join(meaning).split())
 
 
 @cache
@@ -116,7 +130,7 @@ def meanings() -> dict[str, dict[str, str]]:
     """Return the descriptions of the engine's counters, by theme and name."""
     return {
         theme: {name: meaning for names, meaning in each.items() for name in names.split(", ")}
-        for theme, each in tomllib.loads(COUNTERS.read_text()).items()
+        for theme, each in tomllib.loads(COUNTERS.read_text("utf-8")).items()
     }
 
 
@@ -205,7 +219,7 @@ def _modules() -> tuple[tuple[str, ast.Module], ...]:
     for package in PACKAGES:
         for path in sorted(package.rglob("[!.]*.py")):
             name = ".".join(path.relative_to(package.parent).with_suffix("").parts)
-            found.append((name.removesuffix(".__init__"), ast.parse(path.read_text())))
+            found.append((name.removesuffix(".__init__"), ast.parse(path.read_text("utf-8"))))
     return tuple(found)
 
 

@@ -1,20 +1,12 @@
-"""Sphinx directives that fill the reference with values from the code, and checks of the pages.
-
-* ``.. limits-table:: trio_gossip.engine Config.members_max`` lists the limits of modules, or single
-  limits, with their docstrings. It omits a module's caches and its internal timers.
-* ``.. counters-table:: state`` lists one section of ``counters.toml``.
-"""
+"""Sphinx extension that completes the API's signatures and links, and checks the pages' numbers."""
 
 from __future__ import annotations
 
-from abc import abstractmethod
 from pkgutil import resolve_name
 from typing import Any
 
-from bounds import bound, counted, documented, limits, listed, meanings
 from defaults import show_values
 from docutils import nodes
-from docutils.statemachine import StringList
 from signatures import async_prefix, describe_options
 from sources import find_missing_phrases, find_stale_keys
 from sphinx.addnodes import desc_annotation, desc_signature, pending_xref
@@ -22,54 +14,6 @@ from sphinx.application import Sphinx
 from sphinx.environment import BuildEnvironment
 from sphinx.ext.napoleon import GoogleDocstring
 from sphinx.util import logging
-from sphinx.util.docutils import SphinxDirective
-
-
-class _Table(SphinxDirective):
-    """Base class of directives that render rows of reST as a list table."""
-
-    @abstractmethod
-    def rows(self) -> list[list[str]]:
-        """Return the rows, starting with the header."""
-
-    def run(self) -> list[nodes.Node]:
-        lines = [".. list-table::", "   :header-rows: 1", "   :stub-columns: 1", ""]
-        for row in self.rows():
-            lines += [f"   {'* -' if not at else '  -'} {cell}" for at, cell in enumerate(row)]
-        holder = nodes.container()
-        self.state.nested_parse(StringList(lines, self.get_source_info()[0]), 0, holder)
-        return holder.children
-
-
-class LimitsTable(_Table):
-    """Table of the limits in the given modules, or of single limits given by full name."""
-
-    required_arguments = 1
-    final_argument_whitespace = True
-
-    def rows(self) -> list[list[str]]:
-        """Return the rows, starting with the header."""
-        rows = [["Name", "Value", "Meaning, and what happens at the limit"]]
-        known = limits()
-        for wanted in self.arguments[0].split():
-            for name in listed(wanted):
-                short = ".".join(name.removeprefix("Config.").split(".")[-2:])
-                counters = ", ".join(f"``{each}``" for each in counted(name))
-                meaning = known.get(name) or documented()[name]
-                text = f"{meaning} Counters: {counters}." if counters else meaning
-                rows.append([f"``{short}``", bound(name)[1], text])
-        return rows
-
-
-class CountersTable(_Table):
-    """Table of the counters of one theme."""
-
-    required_arguments = 1
-
-    def rows(self) -> list[list[str]]:
-        """Return the rows, starting with the header."""
-        counters = meanings()[self.arguments[0]].items()
-        return [["Counter", "Meaning"], *([f"``{name}``", meaning] for name, meaning in counters)]
 
 
 def _find_public(
@@ -130,12 +74,10 @@ def _check_keys(_app: Sphinx, env: BuildEnvironment) -> None:
 
 
 def setup(app: Sphinx) -> dict[str, Any]:
-    """Register the directives and event handlers."""
+    """Register the event handlers."""
     # Napoleon reads the text before the first colon of an attribute's docstring as a type. Our
     # docstrings use colons in ordinary sentences, so turn that off.
     GoogleDocstring._consume_inline_attribute = lambda self: ("", self._consume_to_end())
-    app.add_directive("counters-table", CountersTable)
-    app.add_directive("limits-table", LimitsTable)
     app.connect(
         "autodoc-process-docstring",
         lambda _app, _what, _name, obj, _options, lines: lines.extend(describe_options(obj)),

@@ -71,6 +71,11 @@ method where you would pass the name.
 The page of each topic has the details, and the types of results and events. Import all names from
 ``trio_gossip``, unless a page gives another module.
 
+Sphinx fills those pages from the docstrings. To read a docstring without Sphinx, run
+``python -m pydoc trio_gossip.Cluster.ask_any`` where the package is installed, or call ``help()``
+on the object. Neither shows the docstrings of the settings, which are in
+``docs/reference/settings.md``.
+
 .. toctree::
    :maxdepth: 1
 

@@ -9,17 +9,14 @@ import re
 from collections.abc import Iterator
 from inspect import getdoc
 
-import attrs
 import precedence
-from bounds import spell
+from docstrings import as_markdown
 from timing import graded_rows, scale_rows, suspicion_rows
 
-from trio_gossip import Config
 from trio_gossip._bootstrap.options.table import OPTIONS
 from trio_gossip.testing.checkers.catalogue import ALL
 from trio_gossip.testing.scenarios.kinds import KINDS
 
-_PROFILES = ("lan", "fast", "safe", "wan", "local")
 _FIRST_OPTIONS = ("join", "key", "keyring", "cluster", "store", "bind", "advertise", "name", "tag")
 
 
@@ -38,33 +35,19 @@ def _cluster_sizes() -> Iterator[list[str]]:
     yield from scale_rows()
 
 
-def _profiles() -> Iterator[list[str]]:
-    """Yield the settings in which the profiles differ."""
-    yield ["Setting", *_PROFILES]
-    configs = [getattr(Config, profile)(name="x") for profile in _PROFILES]
-    for field in attrs.fields(Config):
-        values = [spell(getattr(config, field.name)) for config in configs]
-        if len(set(values)) > 1:
-            yield [f"`{field.name}`", *values]
-
-
 def _checkers() -> Iterator[list[str]]:
     """Yield the simulator's checkers, with the summaries from their docstrings."""
     yield ["Checker", "Invariant"]
     for checker in ALL:
         summary = getdoc(checker).partition("\n\n")[0]
-        yield [f"`{checker.name}`", _as_markdown(summary)]
+        yield [f"`{checker.name}`", as_markdown(summary)]
 
 
 def _steps() -> Iterator[list[str]]:
     """Yield the kinds of step that a scenario can contain."""
     yield ["kind", "what happens", "excused"]
     for kind in KINDS.values():
-        yield [f"`{kind.name}`", _as_markdown(kind.about), kind.excused.value]
-
-
-def _as_markdown(description: str) -> str:
-    return " ".join(description.split()).replace("``", "`")
+        yield [f"`{kind.name}`", as_markdown(kind.about), kind.excused.value]
 
 
 def _variables() -> Iterator[list[str]]:
@@ -91,7 +74,6 @@ TABLES = {
     "checkers": _checkers,
     "cluster sizes": _cluster_sizes,
     "precedence": precedence.table,
-    "profiles": _profiles,
     "steps": _steps,
     "suspicion timeouts": _suspicion_timeouts,
     "timeouts by evidence": _timeouts_by_evidence,

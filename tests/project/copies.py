@@ -6,10 +6,11 @@ files. A comment names the source of the code block or table that starts on the 
     <!-- copy of ../examples/recipes.py -->
     <!-- copy of ../examples/work_distributor.py, definition of CarefulDistributor.owned -->
     <!-- copy of ../examples/recipes.py, from "CODE_SECONDS =" until "def serve_thumbnails" -->
-    <!-- table of profiles -->
+    <!-- table of settings -->
 
 A quoted text stands for the first line that contains it. ``until`` leaves that line out, and
-``through`` includes it. Either end may be omitted. ``docs/_ext/short_tables.py`` has the tables.
+``through`` includes it. Either end may be omitted. The tables are in ``short_tables.py`` and
+``reference_tables.py`` of ``docs/_ext``.
 For a new copy, write only the comment, and run this module.
 """
 
@@ -21,7 +22,7 @@ from tests.project.files import project_files
 from tests.project.pages import DOCS, load
 
 PAGES = project_files(DOCS, ".md")
-TABLES = load("_ext", "short_tables").TABLES
+TABLES = load("_ext", "short_tables").TABLES | load("_ext", "reference_tables").TABLES
 
 COPY = re.compile(
     r"^(?P<margin> *)(?P<comment><!-- copy of (?P<file>[^,\s]+)(?:, (?P<part>.+))? -->\n)"
@@ -97,4 +98,4 @@ if __name__ == "__main__":
         old = path.read_text("utf-8")
         new = with_current_copies(path, old)
         if new != old:
-            path.write_text(new, "utf-8")
+            path.write_text(new, "utf-8", newline="\n")

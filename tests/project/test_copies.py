@@ -2,24 +2,40 @@
 
 import re
 
+import attrs
 import pytest
 
 from tests.project.copies import COPY, PAGES, TABLE, TABLES, with_current_copies
-from tests.project.pages import DOCS, code_blocks
+from tests.project.pages import DOCS, code_blocks, load
+from trio_gossip import Config
 from trio_gossip._bootstrap.options.table import OPTIONS
 
 SOURCE = "A = 1\nB = 2\nclass C:\n    @property\n    def d(self): ...\n"
+LIMITS = DOCS / "reference/all_limits.md"
+PARSES_THE_SOURCE = (pytest.mark.long, pytest.mark.lint)
+
+as_markdown = load("_ext", "docstrings").as_markdown
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
+@pytest.mark.parametrize(
+    "page",
+    [pytest.param(page, marks=PARSES_THE_SOURCE if page == LIMITS else ()) for page in PAGES],
+    ids=lambda page: page.stem,
+)
 def test_each_copy_equals_its_source(page):
-    text = page.read_text()
-    assert text == with_current_copies(page, text), "run python -m tests.project.copies"
+    text = page.read_text("utf-8")
+    current = with_current_copies(page, text)
+    # pytest is slow to explain the difference between two long strings.
+    assert text.split("\n") == current.split("\n"), "run python -m tests.project.copies"
 
 
 @pytest.mark.parametrize(
     ("name", "copied"),
-    [("start/from_redis.md", "def hash_key("), ("reference/settings.md", "| `floor_silent` |")],
+    [
+        ("start/from_redis.md", "def hash_key("),
+        ("reference/settings.md", "| `floor_silent` |"),
+        pytest.param("reference/all_limits.md", "| `members_max` |", marks=PARSES_THE_SOURCE),
+    ],
 )
 def test_an_outdated_copy_is_noticed(name, copied):
     page = DOCS / name
@@ -67,7 +83,7 @@ def test_each_copied_example_has_a_link_to_its_file():
             assert is_output or f"]({copy['file']})" in text, page
 
 
-def test_each_short_table_is_on_a_page():
+def test_each_table_is_on_a_page():
     shown = {table["name"] for page in PAGES for table in TABLE.finditer(page.read_text())}
     assert shown == set(TABLES)
 
@@ -75,3 +91,42 @@ def test_each_short_table_is_on_a_page():
 def test_each_variable_has_a_row():
     text = (DOCS / "reference/environment.md").read_text()
     assert not [option.name for option in OPTIONS if f"\n| `{option.variable}` |" not in text]
+
+
+def test_each_setting_has_a_default_and_a_meaning():
+    _header, *rows = TABLES["settings"]()
+    described = {name.strip("`") for name, default, _, meaning in rows if default and meaning}
+    assert described == set(attrs.fields_dict(Config))
+
+
+def test_a_setting_names_only_the_profiles_that_change_it():
+    defaults = {name: (default, others) for name, default, others, _ in TABLES["settings"]()}
+    assert defaults["`rto_floor`"] == ("0.1", "wan: 0.5, local: 0.05")
+    assert defaults["`cluster`"] == ('`""`', "")
+
+
+def test_no_table_of_limits_has_a_name_twice():
+    for table in TABLE.finditer(LIMITS.read_text("utf-8")):
+        names = re.findall(r"(?m)^\| `(.+?)`", table[0])
+        assert names, table["name"]
+        assert len(names) == len(set(names)), table["name"]
+
+
+@pytest.mark.parametrize(
+    ("docstring", "markdown"),
+    [
+        ("``a``, or\n    ``b``", "`a`, or `b`"),
+        (":exc:`~trio_gossip.JoinError` of :meth:`Cluster.join`", "`JoinError` of `Cluster.join`"),
+        (":doc:`/reference/settings`", "[Settings](../reference/settings.md)"),
+        (":ref:`all-settings`", "[All settings](../reference/settings.md#all-settings)"),
+        (":ref:`the\n  rest <all-settings>`", "[the rest](../reference/settings.md#all-settings)"),
+    ],
+)
+def test_roles_become_code_spans_and_links(docstring, markdown):
+    assert as_markdown(docstring) == markdown
+
+
+@pytest.mark.parametrize("docstring", [":doc:`/missing`", ":ref:`missing`", ":missing:`a`"])
+def test_a_role_that_cannot_be_translated_is_an_error(docstring):
+    with pytest.raises(LookupError, match="missing"):
+        as_markdown(docstring)

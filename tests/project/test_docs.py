@@ -37,12 +37,13 @@ from trio_gossip.engine import Engine, Notify, SendPacket
 PACKAGES = (trio_gossip, trio_gossip_transports, trio_gossip.testing)
 PAGES = [*project_files(DOCS, ".md"), *project_files(DOCS, ".rst")]
 FILES = [ROOT / name for name in ("README.md", "CONTRIBUTING.md", "ARCHITECTURE.md")]
-LIMITS = (DOCS / "reference/all_limits.rst").read_text()
+LIMITS = (DOCS / "reference/all_limits.md").read_text()
 
 
 bounds = load("_ext", "bounds")
 defaults = load("_ext", "defaults")
 precedence = load("_ext", "precedence")
+reference_tables = load("_ext", "reference_tables")
 sources = load("_ext", "sources")
 
 
@@ -220,18 +221,19 @@ def test_documented_signatures_show_the_default_values_of_attrs_fields():
 # -- limits -----------------------------------------------------------------------------
 
 
-def shown_limits(page: str) -> list[str]:
-    """Return the modules and names that a page's limits tables list."""
-    tables = re.findall(r"\.\. limits-table:: (.+(?:\n +.+)*)", (DOCS / page).read_text())
-    return [name for table in tables for name in table.split()]
+def shown_limits() -> list[str]:
+    """Return the modules and names that the tables of the limits page list."""
+    tables = re.findall(r"<!-- table of limits: (.+) -->", LIMITS)
+    return [name for table in tables for name in reference_tables.LIMIT_TABLES[table]]
 
 
 @pytest.mark.long
 @pytest.mark.lint
 def test_every_limit_in_the_code_belongs_to_one_table_of_the_limits_page():
-    modules = shown_limits("reference/all_limits.rst")
+    modules = shown_limits()
     for name in bounds.limits():
-        assert sum(name.startswith(f"{module}.") for module in modules) == 1, name
+        entries = sum(name.startswith(f"{module}.") for module in modules)
+        assert entries == 1, f"list the module of {name} once in docs/_ext/limit_tables.toml"
 
 
 @pytest.mark.long
@@ -259,11 +261,7 @@ def test_max_settings_constants_and_caches_are_recognized_as_limits():
 @pytest.mark.long
 @pytest.mark.lint
 def test_the_limits_page_omits_only_caches_and_internal_timers():
-    rows = {
-        name
-        for wanted in shown_limits("reference/all_limits.rst")
-        for name in bounds.listed(wanted)
-    }
+    rows = {name for wanted in shown_limits() for name in bounds.listed(wanted)}
     caches = {f"{module}.{name}" for module, name in bounds.caches()}
     assert set(bounds.limits()) - rows == caches | bounds.INTERNAL_TIMERS
     for name in rows:
@@ -368,7 +366,7 @@ def test_every_engine_counter_is_described_on_the_limits_page():
     plain = {name for name in bounds.counters() if "{}" not in name}
     assert plain, "no counters were found in the code"
     assert plain <= set(counter_descriptions())
-    assert set(re.findall(r"counters-table:: (\w+)", LIMITS)) == set(bounds.meanings())
+    assert set(re.findall(r"table of counters: (\w+)", LIMITS)) == set(bounds.meanings())
 
 
 @pytest.mark.long

@@ -95,5 +95,5 @@ def test_only_generated_pages_are_restructuredtext():
     for path in project_files(ending=".rst"):
         text = path.read_text("utf-8")
         is_overview = path == DOCS / "reference/api/index.rst"
-        assert is_overview or re.search(r"\.\. (auto\w+|limits-table)::", text), path
+        assert is_overview or re.search(r"\.\. auto\w+::", text), path
         assert "include::" not in text, path

@@ -1,0 +1,88 @@
+"""The tables of all settings, limits and counters, which ``tests/project/copies.py`` writes.
+
+Each table is a function that yields rows of Markdown, starting with the header. The rows must be
+the same on every Python and platform, because they are committed. Does not import Sphinx.
+"""
+
+from __future__ import annotations
+
+import tomllib
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+
+import attrs
+from bounds import bound, counted, documented, documented_settings, listed, meanings, spell
+from docstrings import as_markdown
+
+from trio_gossip import Config, Versions
+from trio_gossip._model.config.settings import ON_MEMBERLIST, PROFILES
+
+LIMIT_TABLES = tomllib.loads(Path(__file__).with_name("limit_tables.toml").read_text("utf-8"))
+
+
+def _settings() -> Iterator[list[str]]:
+    yield ["Setting", "Default", "In other profiles", "Meaning"]
+    fields = attrs.fields_dict(Config)
+    configs = {profile: getattr(Config, profile)(name="x") for profile in PROFILES}
+    for name, meaning in documented_settings().items():
+        values = {
+            profile: _setting_value(getattr(config, name)) for profile, config in configs.items()
+        }
+        others = [
+            f"{profile}: {value}" for profile, value in values.items() if value != values["lan"]
+        ]
+        is_required = fields[name].default is attrs.NOTHING
+        default = "required in a `Config`" if is_required else values["lan"]
+        yield [f"`{name}`", default, ", ".join(others), as_markdown(meaning)]
+
+
+def _defaults_on_other_wires() -> Iterator[list[str]]:
+    yield ["Setting", "Default"]
+    for name, value in ON_MEMBERLIST.items():
+        yield [f"`{name}`", _setting_value(value)]
+
+
+def _setting_value(value: object) -> str:
+    """Format a number for readers, and any other value as a program would write it."""
+    is_number = isinstance(value, int | float) and not isinstance(value, bool)
+    if is_number:
+        return spell(value)
+    if value == Versions():
+        return "`Versions()`"  # its six fields would widen the whole column
+    return f"`{value!r}`".replace("'", '"')
+
+
+def _limits(table: str) -> Iterator[list[str]]:
+    yield ["Name", "Value", "Meaning, and what happens at the limit"]
+    names = [name for wanted in LIMIT_TABLES[table] for name in listed(wanted)]
+    for name in names:
+        _, value = bound(name)
+        meaning = as_markdown(documented()[name])
+        if counters := ", ".join(f"`{counter}`" for counter in counted(name)):
+            meaning += f" Counters: {counters}."
+        yield [f"`{_short_name(name, names)}`", value, meaning]
+
+
+def _short_name(name: str, names: list[str]) -> str:
+    """Return a limit's name with its module, and with enough packages to be unique in ``names``."""
+    parts = name.removeprefix("Config.").split(".")
+    for length in range(2, len(parts)):
+        short = ".".join(parts[-length:])
+        if sum(other.endswith(f".{short}") for other in names) == 1:
+            return short
+    return ".".join(parts)
+
+
+def _counters(theme: str) -> Iterator[list[str]]:
+    yield ["Counter", "Meaning"]
+    for name, meaning in meanings()[theme].items():
+        yield [f"`{name}`", as_markdown(meaning)]
+
+
+TABLES = {
+    "settings": _settings,
+    "defaults on other wires": _defaults_on_other_wires,
+    **{f"limits: {table}": partial(_limits, table) for table in LIMIT_TABLES},
+    **{f"counters: {theme}": partial(_counters, theme) for theme in meanings()},
+}
