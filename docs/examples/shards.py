@@ -11,7 +11,7 @@ from zlib import crc32
 
 import trio
 
-from trio_gossip import PeerUnreachableError, QuestionRefusedError
+from trio_gossip import PeerUnreachableError, QuestionRefusedError, current_job
 
 SHARDS = [f"shard-{number}" for number in range(8)]  # must be the same on all members
 TAG = "role=owner"
@@ -38,13 +38,15 @@ async def ask(cluster, key, call, request, *, timeout):  # noqa: ASYNC109 - as i
         TimeoutError: No owner has responded in time. The call may still have taken effect.
     """
     last_error = None
-    with trio.move_on_after(timeout):
-        while True:
-            try:
-                return await cluster.ask_owner(shard_of(key), call, request, tag=TAG, again=True)
-            except (MovedError, QuestionRefusedError, PeerUnreachableError) as error:
-                last_error = error
-            await trio.sleep(RETRY_SECONDS)
+    deadline = trio.current_time() + timeout
+    while (seconds_left := deadline - trio.current_time()) > 0:
+        try:
+            return await cluster.ask_owner(
+                shard_of(key), call, request, tag=TAG, again=True, timeout=seconds_left
+            )
+        except (MovedError, QuestionRefusedError, PeerUnreachableError) as error:
+            last_error = error
+        await trio.sleep(min(RETRY_SECONDS, seconds_left))
     raise TimeoutError(f"no owner of {key!r} responded within {timeout} s") from last_error
 
 
@@ -87,6 +89,9 @@ class Shards:
                 del shard.idle[oldest_key]
 
     async def _run(self, name):
+        # Another member may serve the shard while this one is paused or cut off, which outdates
+        # the live objects. A restart drops them, but only a job that has read its token gets one.
+        _token = current_job().token
         shard = _Shard()
         self._running[name] = shard
         log.info("serves %s", name)

@@ -11,10 +11,11 @@ import shards
 import trio
 from auction import BID, LOTS, Auction, Bid, open_database
 
-from trio_gossip import AnswerError, ClusterStoppedError, open_member
+from trio_gossip import AnswerError, Call, CallTimeoutError, ClusterStoppedError, open_member
 
 OWNERS = ["a", "b", "c"]
 TAGS = {"role": "owner"}
+PRICE = Call("price", str, int, errors=[shards.MovedError])
 
 
 @pytest.fixture
@@ -38,7 +39,13 @@ class Sale:
 
     async def run_owner(self, name):
         async with open_member(name, join=OWNERS, tags=TAGS) as cluster:
-            self.auction_class(cluster, self.database)
+            auction = self.auction_class(cluster, self.database)
+
+            @cluster.answers(PRICE)
+            async def read_price(lot_name):
+                async with auction.shards.use(lot_name) as lot:
+                    return lot.price
+
             await self.keep_bidding(cluster)
 
     async def run_client(self, name):
@@ -119,8 +126,11 @@ async def cut_then_crash(network, owner, successor):
     await network.restart(owner)
 
 
+FAULTS = [deploy, crash, pause, isolate, cut_then_crash]
+
+
 @pytest.mark.long
-@pytest.mark.parametrize("fault", [deploy, crash, pause, isolate, cut_then_crash])
+@pytest.mark.parametrize("fault", FAULTS)
 async def test_no_confirmed_bid_is_lost_or_applied_twice(gossip_network, database, fault):
     sale = Sale(gossip_network, database)
     async with sale.running() as (owner, successor):
@@ -150,6 +160,32 @@ async def test_without_the_version_check_an_isolated_owner_loses_bids(gossip_net
 
 async def place(cluster, bid_id, lot="vase"):
     return await shards.ask(cluster, lot, BID, Bid(bid_id, lot, raise_by=1), timeout=30)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", FAULTS)
+async def test_a_read_after_a_fault_sees_the_last_bid(gossip_network, database, fault):
+    # Nobody else bids on this lot, because a refused write would replace its outdated object.
+    lot = "mirror"
+    shard = shards.shard_of(lot)
+    fault_ended = trio.Event()
+
+    async def bid_while_away(client, owner):
+        while not fault_ended.is_set() and client.owners(shard, tag=shards.TAG)[0].name == owner:
+            await gossip_network.run_for(0.1)
+        await place(client, "second", lot)
+
+    async with Sale(gossip_network, database).running():
+        client = gossip_network.cluster_of("client")
+        owner, successor = client.owners(shard, 2, tag=shards.TAG)
+        await place(client, "first", lot)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(bid_while_away, client, owner.name)
+            await fault(gossip_network, owner.name, successor.name)
+            fault_ended.set()
+        await gossip_network.wait_agreed()
+        await gossip_network.run_for(5)  # the shard moves back
+        assert await shards.ask(client, lot, PRICE, lot, timeout=30) == 2
 
 
 @pytest.mark.parametrize(("auction_class", "price"), [(Auction, 1), (WithoutRepeatCheck, 2)])
@@ -223,6 +259,15 @@ async def test_a_shard_keeps_only_recent_lots_and_no_lock(gossip_network, databa
         assert list(shard.idle) == ["clock", "vase"]
         assert not shard.locks
         assert await place(cluster, "second", "stamp") == 2
+
+
+async def test_a_bid_whose_owner_hangs_times_out(gossip_network, database):
+    async with gossip_network.cluster("a", tags=TAGS) as cluster:
+        auction = Auction(cluster, database)
+        await place(cluster, "first")
+        async with auction.shards.use("vase"):
+            with pytest.raises(CallTimeoutError):
+                await place(cluster, "second")
 
 
 async def test_a_bid_without_an_owner_times_out(gossip_network):
