@@ -59,7 +59,8 @@ class SessionRouter:
             disconnect = asyncio.create_task(receive())
             disconnect.add_done_callback(lambda _: relay.cancel())
             try:
-                async with self.cluster.stream(worker, "mcp", request) as messages:
+                # A stream of events has no time limit: it ends when the client disconnects.
+                async with self.cluster.stream(worker, "mcp", request, timeout=None) as messages:
                     async for message in messages:
                         await send(unpackb(message))
             except QuestionRefusedError as error:

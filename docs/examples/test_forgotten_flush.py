@@ -12,7 +12,7 @@ async def test_a_visit_is_remembered(gossip_network):
         async def visit(question):
             b.expiring("pages", ttl=60).set("seen/7", question.payload)
 
-        await a.ask("b", "visit", b"yes")
+        await a.ask("b", "visit", b"yes", timeout=5)
         await gossip_network.crash("b")
         await gossip_network.run_for(1)
         assert a.expiring("pages", ttl=60).get("seen/7") == b"yes"

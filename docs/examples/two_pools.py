@@ -25,12 +25,14 @@ def connect(lan: Cluster, wan: Cluster) -> None:
 
     @lan.answers("roles of")
     async def roles_there(question: Question) -> bytes:
-        return await wan.ask_any({"dc": question.payload.decode()}, "roles")
+        return await wan.ask_any({"dc": question.payload.decode()}, "roles", timeout=10)
 
 
 async def roles_of(lan: Cluster, datacentre: str) -> list[str]:
     """Return the roles in a data centre. Raise GossipError if no local server can reach it."""
-    return json.loads(await lan.ask_any("role=server", "roles of", datacentre.encode()))
+    # This outlasts the forwarded call, so that the server sees that one time out.
+    response = await lan.ask_any("role=server", "roles of", datacentre.encode(), timeout=15)
+    return json.loads(response)
 
 
 async def show(lan: Cluster, wan: Cluster) -> None:

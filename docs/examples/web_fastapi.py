@@ -28,5 +28,5 @@ async def members() -> list[str]:
 
 @app.get("/shorten/{text}")
 async def shorten(text: str) -> str:
-    response = await app.state.cluster.ask_any("role=worker", "shorten", text.encode())
+    response = await app.state.cluster.ask_any("role=worker", "shorten", text.encode(), timeout=5)
     return response.decode()

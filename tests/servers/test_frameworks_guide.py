@@ -1,5 +1,7 @@
 """The guide to web frameworks, with its own programs, commands and outputs."""
 
+import re
+import threading
 import time
 
 import pytest
@@ -41,10 +43,12 @@ def start_worker(terminal):
     return worker
 
 
-def start_server(terminal, heading):
+def start_server(terminal, heading, workers=None):
     install, serve = block(heading, "sh").splitlines()
     for package in install.removeprefix("pip install ").split():
         pytest.importorskip(package)
+    if workers is not None:
+        serve = re.sub(r"--workers \d+", f"--workers {workers}", serve)
     return terminal.start(serve)
 
 
@@ -78,6 +82,39 @@ def test_a_web_application_calls_the_worker_and_outlives_it(terminal, watcher, h
     start_worker(terminal)
     terminal.curl_until(request, 200, printed)
     assert_members_leave_at_sigterm(server, watcher)
+
+
+@pytest.mark.parametrize("heading", ["FastAPI", "Django", "Flask"])
+def test_a_web_application_avoids_a_worker_that_hangs(terminal, heading):
+    application = terminal.folder / f"{heading.lower()}_app.py"
+    application.write_text(application.read_text().replace("timeout=5", "timeout=0.5"))
+    released = threading.Event()
+    hung_calls = []
+
+    def hang(text):
+        hung_calls.append(text)
+        released.wait()
+
+    stuck = start_member("stuck", terminal.host, cluster="shop", tags={"role": "worker"})
+    terminal.enter_context(stuck)
+    terminal.callback(released.set)
+    stuck.answers_json("shorten", limit=100)(hang)  # a busy worker would be passed over anyway
+    start_worker(terminal)
+    start_server(terminal, heading, workers=1)  # each process counts the failures for itself
+    ((request, printed),) = split_session(block(heading, "console"))
+
+    statuses = []
+
+    def is_avoided():
+        status, _ = terminal.curl(request)
+        if hung_calls:  # until then, the server may not know of that worker
+            statuses.append(status)
+        return statuses[-20:] == [200] * 20
+
+    terminal.curl_until(request, 200, printed)
+    hung_calls.clear()
+    terminal.repeat_until(is_avoided)
+    assert set(statuses) == {200, 503}
 
 
 def test_a_celery_task_publishes_its_progress(terminal, watcher):

@@ -15,8 +15,8 @@ def get_cluster():
 
 def shorten(_request, text):
     try:
-        short = get_cluster().within(5).ask_any_json("role=worker", "shorten", text)
-    except (GossipError, TimeoutError):
+        short = get_cluster().ask_any_json("role=worker", "shorten", text, timeout=5)
+    except GossipError:
         return JsonResponse({"detail": "no worker is available"}, status=503)
     return JsonResponse({"short": short})
 

@@ -1,6 +1,5 @@
 """A FastAPI application whose worker processes are cluster members."""
 
-import asyncio
 from contextlib import asynccontextmanager
 
 from fastapi import FastAPI, HTTPException
@@ -20,8 +19,8 @@ app = FastAPI(lifespan=lifespan)
 
 @app.get("/shorten/{text}")
 async def shorten(text: str):
+    cluster = app.state.cluster
     try:
-        async with asyncio.timeout(5):
-            return {"short": await app.state.cluster.ask_any_json("role=worker", "shorten", text)}
-    except (GossipError, TimeoutError) as error:
+        return {"short": await cluster.ask_any_json("role=worker", "shorten", text, timeout=5)}
+    except GossipError as error:
         raise HTTPException(503, "no worker is available") from error

@@ -15,6 +15,6 @@ def get_cluster():
 @app.get("/shorten/<text>")
 def shorten(text):
     try:
-        return {"short": get_cluster().within(5).ask_any_json("role=worker", "shorten", text)}
-    except (GossipError, TimeoutError):
+        return {"short": get_cluster().ask_any_json("role=worker", "shorten", text, timeout=5)}
+    except GossipError:
         return {"detail": "no worker is available"}, 503

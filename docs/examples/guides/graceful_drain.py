@@ -23,13 +23,13 @@ async def main():
                     return b"rendered by version 1"
 
                 await web.wait_member("old")
-                in_flight = asyncio.create_task(web.ask("old", "render"))
+                in_flight = asyncio.create_task(web.ask("old", "render", timeout=5))
                 await started.wait()
                 print("stopping the old worker in the middle of a call")
 
             print("call in flight:", await in_flight)
             print("its last write:", web.shared.get_text("last-render"))
-            print("next call:", await web.ask_any("role=worker", "render"))
+            print("next call:", await web.ask_any("role=worker", "render", timeout=5))
 
 
 asyncio.run(main())

@@ -17,7 +17,7 @@ async def main():
         async def add(numbers):
             return sum(numbers)
 
-        print("sum:", await web.ask_any_json("role=worker", "add", [1, 2, 3]))
+        print("sum:", await web.ask_any_json("role=worker", "add", [1, 2, 3], timeout=5))
 
         # Pub/sub: every subscriber gets each publisher's messages in order.
         with worker.subscribe("orders") as messages:

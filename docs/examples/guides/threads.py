@@ -13,8 +13,8 @@ with start_member("web", "127.0.0.1:0") as web, web.events() as events:
             return question.payload[:6]
 
         web.within(5).wait_member("worker")  # raises TimeoutError after five seconds
-        print(web.ask_any("role=worker", "shorten", b"gossiping"))
-        with web.ask_all("role=worker", "shorten", b"membership") as replies:
+        print(web.ask_any("role=worker", "shorten", b"gossiping", timeout=5))
+        with web.ask_all("role=worker", "shorten", b"membership", timeout=5) as replies:
             for name, response in replies:
                 print(name, response)
 

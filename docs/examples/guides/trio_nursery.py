@@ -20,10 +20,10 @@ async def main():
         async with trio.open_nursery() as nursery:
             worker = await nursery.start(run_worker, web.local.address)
             await web.wait_member(worker.local.name)
-            print("short call:", await web.ask_json("worker", "sleep", 0))
+            print("short call:", await web.ask_json("worker", "sleep", 0, timeout=5))
 
             with trio.move_on_after(0.2) as scope:  # This cancels the remote handler too.
-                await web.ask_json("worker", "sleep", 3600)
+                await web.ask_json("worker", "sleep", 3600, timeout=5)
             print("long call cancelled:", scope.cancelled_caught)
 
             nursery.cancel_scope.cancel()  # The worker drains and leaves.
