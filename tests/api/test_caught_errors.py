@@ -1,6 +1,8 @@
 """A member that an error has stopped says so, even if a caller has caught that error."""
 
 import asyncio
+import gc
+import weakref
 from contextlib import suppress
 from unittest.mock import patch
 
@@ -14,7 +16,7 @@ from trio_gossip.web._app import Site
 
 pytestmark = pytest.mark.long
 
-LINE = "a member stopped with an error: MemoryError()"
+LINE = "a member stopped with an error: MemoryError"
 
 
 def interrupt_call(cluster, error=MemoryError):
@@ -76,3 +78,32 @@ def test_an_asyncio_block_sees_the_stop_and_keeps_its_own_outcome(caplog):
     with pytest.raises(LookupError):
         asyncio.run(program())
     assert errors_in(caplog) == [LINE]
+
+
+@pytest.mark.sockets
+def test_the_text_of_the_error_is_not_repeated(caplog):
+    a = start_member(name="a", bind="127.0.0.1:0")
+    with patch.object(Engine, "update_meta", side_effect=KeyError("secret")), suppress(KeyError):
+        a.update_meta(b"new")
+    with pytest.raises(ClusterStoppedError) as caught:
+        a.members()
+    with suppress(ClusterStoppedError):
+        a.close()
+    assert "secret" not in f"{caught.value} {caplog.text}"
+
+
+async def test_the_value_that_caused_the_error_is_freed(world):
+    values = []
+
+    def run_out_of_memory(*_, **__):
+        value = set()
+        values.append(weakref.ref(value))
+        raise MemoryError
+
+    a = await world.start("a")
+    with patch.object(Engine, "update_meta", run_out_of_memory), suppress(MemoryError):
+        a.update_meta(b"new")
+    with pytest.raises(ClusterStoppedError):
+        await a.wait_member("nobody")
+    gc.collect()
+    assert values[0]() is None

@@ -28,6 +28,7 @@ from trio_gossip.engine.membership._records import (
     is_different_process,
     with_state,
 )
+from trio_gossip.engine.outputs import DECLARED_FAILED
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -106,7 +107,7 @@ class Refutation:
             if context.now < context.guard.hold:
                 reason = f"this process stood still for {context.guard.stall:.1f} s"
             text = f"{claim.accuser} has declared this member failed: {reason}"
-            context.outbox.remark("declared failed", text)
+            context.outbox.remark(DECLARED_FAILED, text)
 
     def _worsen_health(self) -> None:
         """Worsen the local health score, because a member that must refute may itself be slow.
