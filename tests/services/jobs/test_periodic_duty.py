@@ -290,3 +290,12 @@ def test_a_trigger_that_was_announced_before_a_handover_is_served_here():
     world.hand_over()
     world.run(world.now, RunOutcome.SUCCEEDED)
     assert outcomes == [RunOutcome.SUCCEEDED]
+
+
+def test_a_runner_that_joined_during_an_outage_reports_the_periods_that_it_skips():
+    world = offered()
+    serial = hear_of_period(world, 20, PeriodStage.ENDED)
+    world.hear(epoch=serial, mark=world.record.mark, resume=90 * SECOND, counted=20 * SECOND)
+    world.board.follow(world.duty.job)  # another member has kept the job on offer
+    world.step()
+    assert world.missed() == [(30, 90, LATE)]

@@ -67,8 +67,11 @@ class PeriodicDuty(Duty):
         """The job's record with that step."""
         self._seen_serial = 0
         """The serial of the latest step that this call has seen, whichever member took it."""
-        self._seen_since = now
-        """The time at which it first saw that step, which no change of the wall clock affects."""
+        self._seen_since: float | None = None
+        """The time at which it first saw that step, which no change of the wall clock affects.
+
+        It is None for the first step that this call sees, which may have any age.
+        """
         self._start = Start()
         self._overrun_at = math.inf
         self._requests: list[Callable[[RunOutcome], None]] = []
@@ -128,11 +131,13 @@ class PeriodicDuty(Duty):
         """Note the time if the record shows a new step."""
         serial = self._record.mark.serial
         if serial != self._seen_serial:
+            self._seen_since = now if self._seen_serial else None
             self._seen_serial = serial
-            self._seen_since = now
 
     def _seen_at(self, now: float, wall: int) -> int | None:
         """Return the wall time at which the last step was seen, or None if its age is unknown."""
+        if self._seen_since is None:
+            return None
         if not self.job.is_followed:  # the record may have lain in a store for any time
             return None
         return wall - round(1e6 * (now - self._seen_since))
