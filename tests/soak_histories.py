@@ -94,7 +94,10 @@ def history_files():
 
 
 def play_round(summary, first, options, until=math.inf):
-    """Play each random test with seeds from ``first``, starting none after Unix time ``until``."""
+    """Play each random test with seeds from ``first``, starting none after Unix time ``until``.
+
+    Return False if pytest has failed before its first test, as it would in every further round.
+    """
     pytest = [sys.executable, "-m", "pytest", f"--gossip-seed={first}", "--hypothesis-profile=soak"]
     command = [*pytest, *ROUND_OPTIONS, *options]
     print(f"starting a round with seeds from {first}", flush=True)
@@ -110,13 +113,14 @@ def play_round(summary, first, options, until=math.inf):
             ).returncode
         except subprocess.TimeoutExpired:
             summary.add_failure(f"pytest did not end: {shlex.join(command)}")
-            return
+            return True
         finally:  # also after Ctrl-C
             counts = _add_results(summary, results, pytest)
             print(f"seeds from {first}: {_counted(counts)}", flush=True)
     is_explained = code == 1 and counts["failed"] > 0
     if code != 0 and not is_explained:
         summary.add_failure(f"pytest exited with {code}: {shlex.join(command)}")
+    return code == 0 or counts.total() > 0
 
 
 def _add_results(summary, results, pytest):
@@ -134,9 +138,9 @@ def _add_results(summary, results, pytest):
 def play_rounds(summary, minutes, options):
     """Play one whole round, so that every test is reached, and then more until the time is up."""
     end = time.time() + 60.0 * minutes
-    play_round(summary, time.time_ns() // 1_000_000, options)
-    while time.time() < end:
-        play_round(summary, time.time_ns() // 1_000_000, options, until=end)
+    can_start = play_round(summary, time.time_ns() // 1_000_000, options)
+    while can_start and time.time() < end:
+        can_start = play_round(summary, time.time_ns() // 1_000_000, options, until=end)
 
 
 def main(arguments=None):

@@ -2,6 +2,9 @@
 
 Two members that answer each other without a pause break no promise that a history checks. They only
 make it slow, because virtual time hardly advances.
+
+Only the datagrams of ``MemoryTransport`` are counted: not streams, real sockets or the simulator.
+And one packet that goes back and forth exceeds the bound only if its round trip is under 1.25 ms.
 """
 
 from collections import Counter

@@ -47,6 +47,9 @@ def isolate(world, name, *, hears=False, speaks=False):
 
 # -- detection time --------------------------------------------------------------------------------
 
+# The seeds of the next two tests are fixed: they step through the probe phases, and the bounds
+# describe that sample. Peers are probed in random order, so a rare seed may take longer.
+
 
 @pytest.mark.long
 @pytest.mark.parametrize(

@@ -2,6 +2,7 @@
 
 import shlex
 import subprocess
+from collections import Counter
 from unittest.mock import Mock
 
 import pytest
@@ -79,9 +80,12 @@ def test_a_run_that_ends_without_a_verdict_is_a_failure(monkeypatch, ending, exp
 def test_later_rounds_and_both_wire_formats_follow_a_failure(monkeypatch, capsys):
     clock = Mock(time=Mock(side_effect=[0, 59, 60]), time_ns=lambda: 0)
     monkeypatch.setattr(soak_histories, "time", clock)
-    monkeypatch.setattr(
-        soak_histories, "play_round", lambda summary, *_, **__: summary.add_failure("round")
-    )
+
+    def fail_round(summary, *_, **__):
+        summary.add_failure("round")
+        return True
+
+    monkeypatch.setattr(soak_histories, "play_round", fail_round)
     monkeypatch.setattr(soak, "run_seeds", lambda *_: (soak.Totals(runs=3, unfinished=[7]), 1.0))
 
     assert soak_all.main(["--minutes=1"]) == 1
@@ -99,3 +103,15 @@ def test_a_soak_without_failures_succeeds_unless_interrupted(monkeypatch, capsys
     monkeypatch.setattr(soak, "run_seeds", lambda *_: (soak.Totals(runs=3), 1.0))
     assert soak_all.main(["--minutes=0"]) == code
     assert capsys.readouterr().out.endswith("== failures: 0\n")
+
+
+@pytest.mark.parametrize(("failed_tests", "rounds"), [(0, 1), (1, 2)])
+def test_no_round_follows_if_pytest_could_not_start(monkeypatch, failed_tests, rounds):
+    run = Mock(return_value=subprocess.CompletedProcess([], 1))
+    clock = Mock(time=Mock(side_effect=[0, 59, 60]), time_ns=lambda: 0)
+    monkeypatch.setattr(soak_histories, "time", clock)
+    monkeypatch.setattr(soak_histories, "history_files", list)
+    monkeypatch.setattr(soak_histories, "_add_results", lambda *_: Counter(failed=failed_tests))
+    monkeypatch.setattr(soak_histories.subprocess, "run", run)
+    soak_histories.play_rounds(soak_histories.Summary(), 1, [])
+    assert run.call_count == rounds

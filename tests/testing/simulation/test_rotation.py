@@ -73,6 +73,7 @@ def test_a_rotation_under_packet_loss_loses_no_message_and_raises_no_suspicion(
 @pytest.mark.parametrize("first", ALL[::PART])
 @pytest.mark.parametrize("check_one", [check_lossless, check_lossy])
 def test_rotation_under_load_is_safe_for_two_hundred_seeds(first: int, check_one) -> None:
+    # These seeds are a fixed sample. The two histories above run the same checks with new ones.
     for seed in range(first, first + PART):
         check_one(seed)
 
