@@ -6,6 +6,8 @@ import trio
 from tests.runtime.world import address_of, seed_of, soon, until
 from tests.runtime.wrapping import WrappedTransport
 from trio_gossip import Address
+from trio_gossip._model.failures import Reached
+from trio_gossip.engine import Engine
 
 pytestmark = pytest.mark.long
 
@@ -125,3 +127,79 @@ async def test_a_member_follows_its_host_to_a_new_address(gossip_network, peers,
         await network.run_for(150)
         assert z.local.address.host == "z"
         await a.ping("z")
+
+
+@pytest.mark.parametrize("seconds", [60, 160])
+@pytest.mark.parametrize("later_answer", ["wrong", "0.0.0.0"])
+@pytest.mark.parametrize("first_answer", ["z", "stale"])
+async def test_a_member_returns_to_the_address_that_has_worked(
+    gossip_network, first_answer, later_answer, seconds
+):
+    network = gossip_network
+    network.set_name("node", first_answer)
+    async with (
+        network.clusters("a", "b") as (a, _),
+        network.cluster("z", advertise=Address("node", 7946)) as z,
+    ):
+        await z.join(["a"])
+        network.set_name("node", "z")
+        await network.run_for(230)
+        await a.ping("z")
+        network.set_name("node", "wrong")
+        with network.firewall(target="z"):
+            await network.run_for(seconds)
+        network.set_name("node", later_answer)
+        await network.run_for(150)
+        assert z.local.address.host == "z"
+        await a.ping("z")
+
+
+async def test_a_firewall_moves_no_member_off_an_address_of_its_name(gossip_network, caplog):
+    network = gossip_network
+    network.set_name("node", "z")
+    async with (
+        network.clusters("a", "b"),
+        network.cluster("z", join="a", advertise=Address("node", 7946)),
+    ):
+        await network.run_for(40)
+        network.set_name("node", "z", "other")
+        with network.firewall(target="z"):
+            await network.run_for(160)
+    assert "so it now advertises" not in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("answer", "lines"),
+    [(["127.0.0.1"], 1), (["2001:db8::1"], 1), (["127.0.0.1", OWN], 0), ([], 0)],
+)
+async def test_an_answer_without_a_usable_address_is_logged(world, caplog, answer, lines):
+    _, _, names = await start(world, [])
+    names.hosts = answer
+    await trio.sleep(50)
+    assert caplog.text.count("ignoring the answer") == lines
+
+
+async def test_reached_alone_does_not_show_that_an_address_works(world, monkeypatch):
+    monkeypatch.setattr(Engine, "reached", Reached.YES)
+    a, z, names = await start(world, [STALE])
+    await trio.sleep(100)
+    names.hosts = [STALE, OWN]
+    await wait_reached(a, z)
+
+
+@pytest.mark.parametrize("open_seconds", [6, 14])
+async def test_a_second_firewall_does_not_confirm_a_wrong_address(gossip_network, open_seconds):
+    network = gossip_network
+    network.set_name("node", "z")
+    async with (
+        network.clusters("a", "b"),
+        network.cluster("z", join="a", advertise=Address("node", 7946)) as z,
+    ):
+        await network.run_for(40)
+        network.set_name("node", "wrong")
+        for seconds in (60, 50):
+            with network.firewall(target="z"):
+                await network.run_for(seconds)
+            await network.run_for(open_seconds)
+        await network.run_for(130)
+        assert z.local.address.host == "z"

@@ -1,7 +1,8 @@
 """The address that a member advertises, if it was given a host name.
 
 A host can get another address, and a recreated pod's name can still have its predecessor's. But DNS
-can also be wrong, so a new answer counts only while the current address does not work.
+can also be wrong, so a new answer counts only while the current address does not work. A
+firewall looks the same as a lost address, so the member keeps trying the address that has worked.
 """
 
 from __future__ import annotations
@@ -36,6 +37,16 @@ _FAILED_CHECKS: Final = 4
 partition it does so too, but only until the others have received its refutation.
 """
 
+_REACHED_CHECKS: Final = 4
+"""Number of consecutive checks at which the member must be reached, and not count as failed, to
+show that its address works. The others need time to find out that it does not.
+"""
+
+_DOUBT_SECONDS: Final = 100.0
+"""Seconds after a declared failure in which ``reached`` does not show that the address works. The
+declarations also cease if a firewall blocks them, and ``reached`` can take this long to notice.
+"""
+
 
 class AdvertisedName:
     """The component that looks up this member's host name while it needs another address."""
@@ -45,18 +56,35 @@ class AdvertisedName:
         self._name = name
         self._failed_checks = 0
         """The number of consecutive checks at which this member has counted as failed."""
+        self._reached_checks = 0
+        """The number of consecutive checks at which it has counted as reached."""
+        self._fallback = driver.engine.local.address
+        """The latest address that has worked or, until one has, the name's first address."""
+        self._has_fallback_worked = False
 
     async def run(self) -> None:
         """Follow the name until cancelled."""
         while True:
             for _ in range(_CHECKS_PER_LOOKUP):
                 await trio.sleep(_CHECK_SECONDS)
-                self._failed_checks = self._failed_checks + 1 if self._counts_as_failed else 0
+                self._check()
             if not self._needs_address:
                 continue
             addresses = await self._look_up()
-            if addresses and self._needs_address:  # a slow lookup can outlast the trouble
-                self._advertise(self._choose(addresses))
+            if not self._needs_address:  # a slow lookup can outlast the trouble
+                continue
+            if not self._is_unresolved:
+                self._advertise(self._choose_next(addresses))
+            elif addresses:
+                self._advertise(self._choose_first(addresses))
+
+    def _check(self) -> None:
+        """Count the evidence for and against the current address."""
+        self._failed_checks = self._failed_checks + 1 if self._counts_as_failed else 0
+        self._reached_checks = self._reached_checks + 1 if self._counts_as_reached else 0
+        if self._reached_checks >= _REACHED_CHECKS:
+            self._fallback = self._driver.engine.local.address
+            self._has_fallback_worked = True
 
     @property
     def _is_unresolved(self) -> bool:
@@ -65,6 +93,13 @@ class AdvertisedName:
     @property
     def _counts_as_failed(self) -> bool:
         return trio.current_time() - self._driver.declared_failed_at <= _CHECK_SECONDS
+
+    @property
+    def _counts_as_reached(self) -> bool:
+        # `reached` alone proves nothing: it also counts traffic that was sent to a former address.
+        has_traffic = self._driver.engine.reached not in (Reached.NO, Reached.UNKNOWN)
+        since_failure = trio.current_time() - self._driver.declared_failed_at
+        return has_traffic and since_failure > _DOUBT_SECONDS
 
     @property
     def _needs_address(self) -> bool:
@@ -80,34 +115,56 @@ class AdvertisedName:
         found: list[Address] = []
         with trio.move_on_after(ANSWER_SECONDS), suppress(OSError):
             found = await resolve(self._driver.transport, self._name)
-        return [address for address in map(canonical_address, found) if self._is_usable(address)]
+        usable = [address for address in map(canonical_address, found) if self._is_usable(address)]
+        if found and not usable:
+            text = (
+                f"advertise {self._name}: ignoring the answer {found[0]}, because others could not"
+                " reach this member there; check the name's addresses and bind"
+            )
+            self._driver.remark(Remark("advertised name unusable", text))
+        return usable
 
     def _is_usable(self, address: Address) -> bool:
         """Return whether other members could reach this member at an address."""
-        engine = self._driver.engine
-        me = engine.local
+        me = self._driver.engine.local
         # A filtering resolver responds with one of these two for a name that it blocks.
         if address.is_wildcard:
             return False
         if is_loopback(address) and not is_loopback(me.address):
             return False
-        if any(peer.address == address and peer.name != me.name for peer in engine.members()):
+        if self._belongs_to_peer(address):
             return False
         bound = self._driver.transport.local_address
         is_dual_stack = bound.host == "::"
         return is_dual_stack or _is_ipv6(address) == _is_ipv6(bound)
 
-    def _choose(self, addresses: list[Address]) -> Address:
-        """Return the address to try next."""
+    def _belongs_to_peer(self, address: Address) -> bool:
+        engine = self._driver.engine
+        own_name = engine.local.name
+        return any(peer.address == address and peer.name != own_name for peer in engine.members())
+
+    def _choose_first(self, addresses: list[Address]) -> Address:
+        """Return the address to advertise when the name resolves for the first time."""
+        detected = self._driver.engine.local.address
+        if detected in addresses:
+            return detected
+        same_family = (found for found in addresses if _is_ipv6(found) == _is_ipv6(detected))
+        return next(same_family, addresses[0])
+
+    def _choose_next(self, addresses: list[Address]) -> Address:
+        """Return the address to try next: each of the name's in turn, and then the fallback."""
         current = self._driver.engine.local.address
-        if current not in addresses:
-            same_family = (found for found in addresses if _is_ipv6(found) == _is_ipv6(current))
-            return next(same_family, addresses[0])
-        if self._is_unresolved:  # the name confirms the address that was detected
-            return current
+        fallback = self._fallback
+        if self._has_fallback_worked and fallback in addresses:  # the trouble has another cause
+            return fallback
         # DNS may shuffle its answers. In sorted order, each address gets its turn.
-        later = [address for address in addresses if address > current]
-        return min(later or addresses)
+        turns = sorted(set(addresses) - {fallback})
+        turns.sort(key=lambda address: _is_ipv6(address) != _is_ipv6(fallback))
+        if not self._belongs_to_peer(fallback):
+            turns.append(fallback)
+        if current in turns:
+            return turns[(turns.index(current) + 1) % len(turns)]
+        return turns[0] if turns else current
 
     def _advertise(self, address: Address) -> None:
         driver = self._driver
@@ -115,9 +172,12 @@ class AdvertisedName:
         was_unresolved = self._is_unresolved
         with suppress(ConfigError):  # a custom transport can resolve a name to anything
             driver.advertise(address)
+        if was_unresolved and not self._has_fallback_worked:
+            self._fallback = driver.engine.local.address
         if driver.engine.local.address == before:
             return
         self._failed_checks = 0
+        self._reached_checks = 0
         if not was_unresolved:
             text = (
                 f"advertise {self._name}: others cannot reach this member at {before},"
