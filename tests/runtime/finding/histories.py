@@ -338,6 +338,14 @@ class History:
         if self.layout == "vpn":
             # A new member advertises an unreachable address at first, where a handover may dial it.
             explained.add("before its next runner confirmed")
+            if "late_name" in scenes:
+                # Without a seed's address, it still does so when a peer finds it. The probe and the
+                # state transfer that the peer begins there time out. The manual says to set
+                # `advertise` on such a host.
+                explained |= {"may be isolated", "no member has delivered the cluster's state"}
+        if "wrong_key" in scenes and not self.has_keys:
+            # The worker with a key may take a crashed member's port, which the survivors retry.
+            explained.add("sends unencrypted packets")
         for name, texts in self.site.warnings.items():
             for text in texts:
                 is_explained = any(words in text for words in explained | self.excuses[name])
