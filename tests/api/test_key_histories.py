@@ -28,6 +28,7 @@ from trio_gossip_transports import EncryptedTransport, Key, Keyring
 OLD, NEW = (Key(bytes([number]) * 32) for number in (1, 2))
 GRACE = 5.0
 OUTSIDER = "x"
+NEWCOMERS = ("m", "n")
 
 
 @attrs.define
@@ -129,11 +130,10 @@ class History:
                 return
             payload = self.payload(name, number)
             member.publish("news", payload)
-            tokens = member.expiring("tokens", ttl=3600)
-            tokens.set(f"{name} {number}", payload)
+            self.tokens_of(name).set(f"{name} {number}", payload)
             self.records[name].written.append(number)
             if self.rng.random() < 0.3:
-                assert set(await tokens.flush(timeout=2)) <= {OUTSIDER}
+                await self.flush(name)
                 for peer in peers:
                     assert self.tokens_of(peer).get(f"{name} {number}") == payload
             began_with_new_key = self.has_new_key
@@ -145,6 +145,15 @@ class History:
             except PeerUnreachableError:
                 assert not began_with_new_key
             await trio.sleep(self.rng.choice([0.001, 0.1, 0.5]))
+
+    async def flush(self, name):
+        """Flush a member's writes, and check that only the outsider holds them up."""
+        known = {member.name for member in self.members[name].members()}
+        late = set(await self.tokens_of(name).flush(timeout=2))
+        if OUTSIDER in late:
+            # The wait for the outsider may time out just after a newcomer has appeared.
+            late -= set(NEWCOMERS) - known
+        assert late <= {OUTSIDER}
 
     async def talk_past_the_lock(self, name, peer):
         """Send every kind of traffic to or from the outsider, whatever becomes of it."""
@@ -222,7 +231,7 @@ class History:
                     await self.rotate(leaked=leaked, by_command=has_outsider_left)
                     await trio.sleep(3)
                     # Newcomers make the members give up lifelines that have the old key.
-                    for name in ("m", "n"):
+                    for name in NEWCOMERS:
                         await self.start(nursery, name, NEW)
                     await trio.sleep(6)
                     self.is_over = True
