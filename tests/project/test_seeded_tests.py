@@ -40,14 +40,15 @@ def test_seeded_tests_get_their_seeds_from_the_mark_history():
     assert not found, "use the mark history; see 'Random histories' in CONTRIBUTING.md"
 
 
-@pytest.mark.parametrize(
-    ("mark", "expected"),
-    [
-        ('parametrize("seed", range(3))', ["test_new"]),
-        ('parametrize("gossip_seed", [1, 2])', ["test_new"]),
-        ('parametrize("seed", ["localhost"])', []),
-        ("history(3)", []),
-    ],
-)
+# These are not in the decorator, where the check above would take them for real.
+EXAMPLES = [
+    ('parametrize("seed", range(3))', ["test_new"]),
+    ('parametrize("gossip_seed", [1, 2])', ["test_new"]),
+    ('parametrize("seed", ["localhost"])', []),
+    ("history(3)", []),
+]
+
+
+@pytest.mark.parametrize(("mark", "expected"), EXAMPLES)
 def test_only_a_list_of_numeric_seeds_is_reported(mark, expected):
     assert unreached(f"@pytest.mark.{mark}\ndef test_new(): ...") == expected

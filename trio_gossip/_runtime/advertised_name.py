@@ -68,10 +68,10 @@ class AdvertisedName:
             for _ in range(_CHECKS_PER_LOOKUP):
                 await trio.sleep(_CHECK_SECONDS)
                 self._check()
-            if not self._needs_address:
+            if not self._needs_address():
                 continue
             addresses = await self._look_up()
-            if not self._needs_address:  # a slow lookup can outlast the trouble
+            if not self._needs_address():  # a slow lookup can outlast the trouble
                 continue
             if not self._is_unresolved:
                 self._advertise(self._choose_next(addresses))
@@ -101,7 +101,6 @@ class AdvertisedName:
         since_failure = trio.current_time() - self._driver.declared_failed_at
         return has_traffic and since_failure > _DOUBT_SECONDS
 
-    @property
     def _needs_address(self) -> bool:
         # Isolation is no evidence against the address: the others may be cut off, or gone.
         if self._is_unresolved or self._driver.engine.reached is Reached.NO:
