@@ -113,6 +113,14 @@ def test_neither_of_two_values_of_a_key_that_lacked_room_is_taken_for_deleted(ve
     assert peer.receive(waiting[0], now_ms=LATER) is Outcome.STORED
 
 
+def test_a_full_member_does_not_tell_its_peers_that_a_rejected_value_is_deleted():
+    rejected = written(2, "k")
+    peer = holding(written(1, "first"), rejected, written(9, "other", None), records=1)
+    assert peer.receive(rejected, now_ms=LATER) is Outcome.REJECTED
+    assert peer.newer(rejected) is None
+    assert not peer.newer(written(3, "other")).is_live
+
+
 def test_the_expiry_of_a_tombstone_spares_the_value_that_has_replaced_it():
     owner = made("a", Scope.STATE)
     owner.set("k", b"old", now_ms=NOW)

@@ -121,7 +121,7 @@ class OwnStore(Store):
     def newer(self, record: Record) -> Record | None:
         """Return the record that supersedes ``record``; for a late value, a tombstone."""
         is_unknown = self._rival(record) is None
-        if is_unknown and record.is_live and self._is_late(record):
+        if is_unknown and record.is_live and self._counts_as_deleted(record, None):
             return self._inferred_deletion(record)
         return super().newer(record)
 
