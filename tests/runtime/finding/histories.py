@@ -87,6 +87,8 @@ class History:
         self.story = [f"{self.layout}, keys: {self.has_keys}, store: {self.has_store}"]
         self.stored = set()
         """The applications and hosts whose store has the flag."""
+        self.foreign_stores = set()
+        """Those of them that were out of use while their application began again without data."""
         self.excuses = defaultdict(set)
         """Words of the warnings that the absence of others explains, by the worker's name."""
         self.fault_ends = {}
@@ -128,6 +130,7 @@ class History:
         self.note(f"  start {workers}")
         self.update_service()
         self.excuse_empty_seeds()
+        self.excuse_foreign_store(app, host)
         return workers
 
     async def opened(self, workers):
@@ -161,6 +164,21 @@ class History:
         for each in self.site.workers:
             if not all(self.of(each.cluster, [host]) for host in SEED_HOSTS):
                 self.excuses[each.name].update(NO_SEED)
+
+    def note_foreign_stores(self):
+        """Record the unused stores of each application that runs, but has lost its flag."""
+        for app, host in self.stored:
+            workers = self.of(app)
+            has_flag = any(worker.member.shared.get("flag") for worker in workers)
+            if workers and not has_flag and not self.of(app, [host]):
+                self.foreign_stores.add((app, host))
+
+    def excuse_foreign_store(self, app, host):
+        """Let an application's workers report a store that returns from its earlier cluster."""
+        if (app, host) in self.foreign_stores:
+            self.foreign_stores.remove((app, host))
+            for worker in self.of(app):
+                self.excuses[worker.name].add("was not written in the cluster")
 
     async def clear(self, app, host):
         """Stop an application on a host, as before a new pod or a reboot."""
@@ -370,6 +388,7 @@ class History:
 
     async def write_flags(self):
         """Give each application a key, and wait until all its workers have saved it."""
+        self.note_foreign_stores()
         writers = [each for each in self.site.workers if not each.member.shared.get("flag")]
         for each in writers:
             each.member.shared.set("flag", b"1")
