@@ -91,6 +91,8 @@ class History:
         """Those of them that were out of use while their application began again without data."""
         self.excuses = defaultdict(set)
         """Words of the warnings that the absence of others explains, by the worker's name."""
+        self.crashed = defaultdict(set)
+        """The applications whose workers have crashed, by the address that they had."""
         self.fault_ends = {}
         self.seeds = list(SEED_HOSTS) if self.layout == "addresses" else ["seeds.example"]
         self.network.set_name("seeds.example", *SEED_HOSTS, delay=rng.choice([0.001, 0.05]))
@@ -131,6 +133,7 @@ class History:
         self.update_service()
         self.excuse_empty_seeds()
         self.excuse_foreign_store(app, host)
+        self.excuse_first_workers(workers, app, host)
         return workers
 
     async def opened(self, workers):
@@ -156,6 +159,8 @@ class History:
         for each in workers:
             if not {*self.holders(each.cluster, each.host)} - {*workers}:
                 self.excuses[each.name].add("the shared keys")
+            if is_crash:
+                self.crashed[each.member.local.address].add(each.cluster)
         await self.site.stop(workers, is_crash=is_crash)
         self.update_service()
         self.excuse_empty_seeds()
@@ -179,6 +184,32 @@ class History:
             self.foreign_stores.remove((app, host))
             for worker in self.of(app):
                 self.excuses[worker.name].add("was not written in the cluster")
+
+    def excuse_first_workers(self, workers, app, host):
+        """Let a host's first workers report that a process without beacons was a stranger."""
+        neighbours = [each for each in self.site.workers if each.host == host]
+        are_first = self.of(app, [host]) == workers
+        if are_first and not all(each.has_beacons for each in neighbours):
+            for worker in workers:
+                self.excuses[worker.name].add("found no other member of this cluster on this host")
+
+    def excuse_reused_ports(self):
+        """Let a worker on a crashed stranger's port report the survivors that retry it."""
+        for worker in self.site.workers:
+            for app in self.crashed[worker.member.local.address] - {worker.cluster}:
+                for survivor in self.of(app):
+                    words = f"from {survivor.member.local.address}: it does not belong to"
+                    self.excuses[worker.name].add(words)
+
+    def excuse_state_wait(self, host):
+        """Let the workers of a cut-off host give up on the state, if they felt isolated."""
+        for worker in self.site.workers:
+            # A neighbour's response ends the isolation, so the worker asks for missed writes.
+            # The peers that it asks may all be out of reach.
+            texts = self.site.warnings[worker.name]
+            was_isolated = any("may be isolated" in text for text in texts)
+            if worker.host == host and was_isolated:
+                self.excuses[worker.name].add("no member has delivered the cluster's state")
 
     async def clear(self, app, host):
         """Stop an application on a host, as before a new pod or a reboot."""
@@ -250,6 +281,7 @@ class History:
         with self.network.isolate(host):
             await trio.sleep(self.rng.choice([0, 15]))
             await self.become_ready(self.launch(app, host), needs_flag=is_near)
+        self.excuse_state_wait(host)
 
     def firewall(self, host):
         """Drop a host's traffic in both directions, and return the two faults."""
@@ -364,6 +396,7 @@ class History:
         if "wrong_key" in scenes and not self.has_keys:
             # The worker with a key may take a crashed member's port, which the survivors retry.
             explained.add("sends unencrypted packets")
+        self.excuse_reused_ports()
         for name, texts in self.site.warnings.items():
             for text in texts:
                 is_explained = any(words in text for words in explained | self.excuses[name])
