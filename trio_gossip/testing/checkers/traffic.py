@@ -179,6 +179,25 @@ def _is_direct_leave(messages: Sequence[Message]) -> bool:
     )
 
 
+def _is_search(messages: Sequence[Message]) -> bool:
+    """Return whether a packet pings a failed member, with the dead message for it to refute."""
+    if len(messages) != 2:
+        return False
+    verdict, ping = messages
+    return isinstance(verdict, Dead) and isinstance(ping, Ping) and ping.target == verdict.name
+
+
+def _is_contradiction(messages: Sequence[Message], address: Address) -> bool:
+    """Return whether a packet tells a member that two of its processes claim one incarnation."""
+    if len(messages) != 2:
+        return False
+    heard, held = messages
+    if not isinstance(heard, Alive) or not isinstance(held, Alive):
+        return False
+    is_tie = heard.name == held.name and heard.incarnation == held.incarnation
+    return is_tie and heard.life != held.life and address == held.address
+
+
 @attrs.define
 class _SentUpdates:
     """The updates that one process has sent, and the inputs of its transmit limit."""
@@ -210,6 +229,8 @@ class SendsPerRumour(Checker):
       as a datagram or over a stream), if the claim is the sender's own (an introduction), or if it
       concerns the member at the destination.
     * The verdict that a process has ended, with its accusation, once for each recipient.
+    * A dead message with a ping of the failed member, which may go to an earlier address of it.
+    * The alive claims of two processes with one name and incarnation, sent to that member.
 
     Updates about a member count as new again once its tombstone has expired, and so does an
     accusation with different accusers or evidence. Each record that the process counts as sent by
@@ -235,6 +256,8 @@ class SendsPerRumour(Checker):
         self, process: Process, news: Messages, address: Address, *, answering: bool
     ) -> None:
         if is_resent(news, answering=answering) or self._is_verdict(process, news, address):
+            return
+        if _is_search(news) or _is_contradiction(news, address):
             return
         for position, message in enumerate(news):
             update = _update_key(message)
