@@ -52,7 +52,7 @@ from typing import NamedTuple
 
 import pydantic
 import trio
-from common import harness  # noqa: F401  # makes the project importable
+from common.harness import spread
 
 from trio_gossip import Call, SharedValue
 from trio_gossip_transports import Keyring, open_member, start_member
@@ -331,11 +331,6 @@ class Pair:
         print(json.dumps([method, callers, seconds]), file=caller.stdin, flush=True)
         count, took, median = json.loads(caller.stdout.readline())
         return 1e6 * median, count / took, 1e6 * (self._cpu_seconds() - before) / count
-
-
-def spread(values, digits=0):
-    low, middle, high = min(values), statistics.median(values), max(values)
-    return f"{middle:,.{digits}f} ({low:,.{digits}f} to {high:,.{digits}f})"
 
 
 def divide(ours, other):

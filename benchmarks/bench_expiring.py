@@ -36,8 +36,8 @@ from collections import defaultdict
 from functools import partial
 from pathlib import Path
 
-from bench_everyday import Contender, compare, open_contenders
 from common import harness
+from common.contenders import Contender, compare, open_contenders
 
 from trio_gossip import Config
 

@@ -23,12 +23,11 @@ from __future__ import annotations
 
 import argparse
 import importlib.util
-import statistics
 import time
 from collections import defaultdict
 
-from common.harness import describe_run, finish, format_number, print_note
-from common.namespaces import NoNamespacesError
+from common.harness import describe_run, finish, format_cell, print_note
+from common.namespaces import run_if_supported
 from far.link import check_link, open_link
 from far.process import GRPC, OURS, SMALL_BYTES, TCP, TRANSFER_SECONDS
 
@@ -103,14 +102,6 @@ class Round:
         return line["seconds"]
 
 
-def format_cell(figures):
-    """Return the median and range, or nothing where a contender lacks the service."""
-    if not figures:
-        return ""
-    median = format_number(statistics.median(figures))
-    return f"{median} ({format_number(min(figures))} to {format_number(max(figures))})"
-
-
 def print_table(kinds, samples):
     print(f"\n| | {' | '.join(kinds)} |")
     print("|---|" + "---|" * len(kinds))
@@ -138,19 +129,6 @@ def compare(options):
     finish()
 
 
-def run_if_supported(parser, quick, measure):
-    """Add ``--quick``, and call ``measure`` with the options if this machine can create a link."""
-    parser.add_argument("--quick", action="store_true", help="run one very short round")
-    if parser.parse_args().quick:
-        parser.set_defaults(**quick)
-    try:
-        check_link()
-    except NoNamespacesError as error:
-        print(f"{parser.prog} is skipped: {error} (for network namespaces and TUN devices)")
-        return
-    measure(parser.parse_args())
-
-
 def main():
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
@@ -164,7 +142,7 @@ def main():
         ("--outage", 14.0, "seconds of the outage"),
     ):
         parser.add_argument(flag, type=type(default), default=default, help=f"{text} ({default:g})")
-    run_if_supported(parser, QUICK, compare)
+    run_if_supported(parser, QUICK, check_link, compare)
 
 
 if __name__ == "__main__":

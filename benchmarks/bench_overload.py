@@ -22,8 +22,7 @@ import argparse
 import json
 from importlib.util import find_spec
 
-from bench_far import format_cell
-from common.harness import describe_run, finish, print_note
+from common.harness import describe_run, finish, format_cell, print_note
 from common.processes import TIMEOUT_SECONDS, Children, module_command
 from overload.client import LOADS, RECOVERY_SECONDS_MAX
 from overload.server import GRPC, SERVERS

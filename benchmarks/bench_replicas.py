@@ -15,9 +15,9 @@ from __future__ import annotations
 
 import argparse
 
-from bench_far import format_cell, run_if_supported
-from common.harness import describe_run, finish
-from far.link import open_link
+from common.harness import describe_run, finish, format_cell
+from common.namespaces import run_if_supported
+from far.link import check_link, open_link
 from far.process import OURS, SMALL_BYTES, TCP, TRANSFER_SECONDS
 
 QUICK = {"rounds": 1, "megabytes": 0.1, "deltas": 1000, "only": ["far", "deltas"]}
@@ -87,7 +87,7 @@ def main():
     parser.add_argument("--rounds", type=int, default=3, help="rounds of each part (3)")
     parser.add_argument("--megabytes", type=float, default=5, help="MB of the state (5)")
     parser.add_argument("--deltas", type=int, default=50_000, help="payloads of a turn (50000)")
-    run_if_supported(parser, QUICK, compare)
+    run_if_supported(parser, QUICK, check_link, compare)
 
 
 if __name__ == "__main__":

@@ -24,8 +24,7 @@ import time
 from contextlib import closing
 from pathlib import Path
 
-from bench_far import format_cell
-from common.harness import describe_run, finish
+from common.harness import describe_run, finish, format_cell
 from common.processes import TIMEOUT_SECONDS, Children, module_command
 from saving.worker import counts_in
 

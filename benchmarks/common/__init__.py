@@ -1,1 +1,1 @@
-"""The parts that the scripts share: statistics, tables and child processes."""
+"""The parts that the scripts share: statistics, tables, child processes and contenders."""

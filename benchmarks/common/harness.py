@@ -146,6 +146,20 @@ def format_number(value: float) -> str:
     return f"{value:.1f}" if size >= 10 else f"{value:.2f}" if size >= 0.1 else f"{value:.3f}"
 
 
+def format_cell(figures: Sequence[float]) -> str:
+    """Return the median and range, or nothing where a contender lacks the service."""
+    if not figures:
+        return ""
+    median = format_number(statistics.median(figures))
+    return f"{median} ({format_number(min(figures))} to {format_number(max(figures))})"
+
+
+def spread(values: Sequence[float], digits: int = 0) -> str:
+    """Return the median and range, with ``digits`` decimal places."""
+    median = statistics.median(values)
+    return f"{median:,.{digits}f} ({min(values):,.{digits}f} to {max(values):,.{digits}f})"
+
+
 def _load() -> str:
     return " ".join(f"{load:.2f}" for load in os.getloadavg()) + " (1, 5, 15 minutes)"
 

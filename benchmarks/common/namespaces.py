@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import argparse
 import itertools
 import os
 import shutil
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 
 _numbers = itertools.count()
@@ -46,6 +47,24 @@ def checking_support(*tools: str) -> Iterator[None]:
         message = getattr(error, "stderr", "") or str(error)
         line = message.strip().splitlines()[0] if message.strip() else "no error message"
         raise NoNamespacesError(f"the kernel refused: {line}") from error
+
+
+def run_if_supported(
+    parser: argparse.ArgumentParser,
+    quick: Mapping[str, object],
+    check: Callable[[], None],
+    measure: Callable[[argparse.Namespace], None],
+) -> None:
+    """Add ``--quick``, and call ``measure`` with the options if ``check`` finds support."""
+    parser.add_argument("--quick", action="store_true", help="run one very short round")
+    if parser.parse_args().quick:
+        parser.set_defaults(**quick)
+    try:
+        check()
+    except NoNamespacesError as error:
+        print(f"{parser.prog} is skipped: {error} (for network namespaces and TUN devices)")
+        return
+    measure(parser.parse_args())
 
 
 def run(*command: str, text: str | None = None) -> None:
