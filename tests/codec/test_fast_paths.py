@@ -4,9 +4,9 @@ import pytest
 
 from trio_gossip.codec import NativeCodec
 from trio_gossip.codec._native.cbor import load_arrays_untrusted, load_short_array
-from trio_gossip.codec._native.codec import _decode_message
 from trio_gossip.codec._native.fast_path import read_probe, read_updates
-from trio_gossip.codec._native.frames import _decode_frame
+from trio_gossip.codec._native.frame_coders import decode_frame
+from trio_gossip.codec._native.message_coders import decode_message
 from trio_gossip.codec._native.rpc_frames import read_call
 from trio_gossip.codec.messages import Answer, Ask, Ping, ServiceNews
 
@@ -32,7 +32,7 @@ def general_array(data):
 
 
 def general_message(data):
-    return _decode_message(general_array(data))
+    return decode_message(general_array(data))
 
 
 def assert_alike(fast, general, data):
@@ -79,7 +79,7 @@ def test_a_service_update_is_read_as_the_general_decoder_reads_it():
     ids=["short name", "long name", "empty payload", "long payload"],
 )
 def test_a_call_is_read_as_the_general_decoder_reads_it(frame):
-    assert_alike(read_call, _decode_frame, CODEC.encode_frame(frame)[4:])
+    assert_alike(read_call, decode_frame, CODEC.encode_frame(frame)[4:])
 
 
 @pytest.mark.parametrize("name", [b"\x60", b"\x78" + b"n" * 24], ids=["empty", "long"])

@@ -6,10 +6,11 @@ from cbor2 import dumps
 from tests.codec.outcomes import frame_outcome, packet_outcome
 from trio_gossip.codec import NativeCodec
 from trio_gossip.codec._native import frames
-from trio_gossip.codec._native.codec import BUDGET_MS_MAX, PARTS_MAX
+from trio_gossip.codec._native.codec import PARTS_MAX
 from trio_gossip.codec.messages import (
     ACCUSERS_MAX,
     AGE_MS_MAX,
+    BUDGET_MS_MAX,
     Ping,
     ServiceAnswer,
     ServiceRequest,

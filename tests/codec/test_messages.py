@@ -18,7 +18,8 @@ from trio_gossip.codec import NativeCodec
 from trio_gossip.codec._base import DecodeError
 from trio_gossip.codec._native.fields import address as read_address
 from trio_gossip.codec._native.fields import pack_address
-from trio_gossip.codec._native.frames import FRAME_BYTES_MAX, FRAME_CODERS, FrameDecoder
+from trio_gossip.codec._native.frame_coders import FRAME_CODERS
+from trio_gossip.codec._native.frames import FRAME_BYTES_MAX, FrameDecoder
 from trio_gossip.codec._native.version import WIRE_VERSION
 from trio_gossip.codec.messages import (
     Ack,

@@ -10,8 +10,16 @@ from trio_gossip._model.config.settings import Config
 from trio_gossip._model.config.validation import PACKET_BYTES_MIN
 from trio_gossip._model.members import INCARNATION_MAX, META_BYTES_MAX, NAME_BYTES_MAX
 from trio_gossip.codec import NativeCodec
-from trio_gossip.codec._native.codec import BUDGET_MS_MAX, PARTS_MAX
-from trio_gossip.codec.messages import Alive, Conflict, Dead, IndirectPing, Ping, Suspect
+from trio_gossip.codec._native.codec import PARTS_MAX
+from trio_gossip.codec.messages import (
+    BUDGET_MS_MAX,
+    Alive,
+    Conflict,
+    Dead,
+    IndirectPing,
+    Ping,
+    Suspect,
+)
 
 codec = NativeCodec()
 

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from trio_gossip.codec import NativeCodec
-from trio_gossip.codec._native.frames import _decode_frame
+from trio_gossip.codec._native.frame_coders import decode_frame
 from trio_gossip.codec._native.rpc_frames import read_call, write_call
 from trio_gossip.codec.messages import Answer, Ask
 
@@ -50,6 +50,6 @@ def test_a_damaged_frame_is_declined_or_read_as_the_general_codec_reads_it():
             for byte in range(256):
                 damaged = data[:at] + bytes([byte]) + data[at + 1 :]
                 if (found := read_call(damaged)) is not None:
-                    assert found == _decode_frame(damaged)
+                    assert found == decode_frame(damaged)
                     read += 1
     assert read > 1000

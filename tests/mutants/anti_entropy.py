@@ -2,7 +2,7 @@
 
 from tests.mutants.catalogue import mutant
 from trio_gossip._model.members import MemberState
-from trio_gossip.codec._native import frames
+from trio_gossip.codec._native import frame_coders
 from trio_gossip.codec._native.summary import EQUAL
 from trio_gossip.codec.messages import Dead
 from trio_gossip.engine._anti_entropy import merge, sessions
@@ -47,7 +47,7 @@ def a_table_is_sent_in_part(patch):
 )
 def a_table_fits_one_frame(patch):
     """Send the table in one frame, which peers reject if it has more than eight members."""
-    patch.value(frames, "RECORDS_MAX", 8)
+    patch.value(frame_coders, "RECORDS_MAX", 8)
 
     def init(original, self, opening, members, chunk, cluster, state):
         original(self, opening, members, len(members), cluster, state)

@@ -3,7 +3,7 @@
 import math
 
 from tests.mutants.catalogue import mutant
-from trio_gossip.codec._native import codec
+from trio_gossip.codec._native.message_coders import MESSAGE_ENCODERS
 from trio_gossip.codec.messages import Broadcast
 from trio_gossip.engine._fetching import Fetcher
 from trio_gossip.engine._messaging.gaps import GapRecovery
@@ -58,9 +58,9 @@ def sequence_gaps_are_not_recovered(patch):
 @mutant("al8n/memberlist 90: messages of the application arrived truncated")
 def long_broadcasts_are_truncated(patch):
     """Truncate broadcast payloads to 64 bytes."""
-    encode = codec._ENCODERS[Broadcast]
+    encode = MESSAGE_ENCODERS[Broadcast]
     patch.item(
-        codec._ENCODERS,
+        MESSAGE_ENCODERS,
         Broadcast,
         lambda m: encode(Broadcast(m.origin, m.epoch, m.counter, m.payload[:64])),
     )

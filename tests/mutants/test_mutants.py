@@ -12,7 +12,9 @@ import pytest
 from tests.mutants import CATALOGUE, POINTS, THEMES, Mutant, Patch, PatchError
 from tests.mutants.noticing import NOT_QUICK, NOTICED, QUICK
 from tests.project.files import ROOT
-from trio_gossip.codec._native import codec, frames
+from trio_gossip.codec._native import codec
+from trio_gossip.codec._native.frame_coders import FRAME_CODERS, FRAME_ENCODERS
+from trio_gossip.codec._native.message_coders import MESSAGE_ENCODERS
 from trio_gossip.engine._claims.conflicts import Takeover
 from trio_gossip.engine._claims.rules import Claims
 from trio_gossip.engine._claims.writer import TableWriter
@@ -37,7 +39,7 @@ def inventory() -> dict[tuple[str, str], object]:
                     ((f"{name}.{key}", attribute), stored)
                     for attribute, stored in vars(value).items()
                 )
-    for table in (codec._ENCODERS, frames.FRAME_CODERS):
+    for table in (MESSAGE_ENCODERS, FRAME_CODERS, FRAME_ENCODERS):
         found.update(((str(id(table)), str(key)), value) for key, value in table.items())
     return found
 

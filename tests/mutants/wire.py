@@ -3,7 +3,7 @@
 from tests.mutants.catalogue import mutant
 from trio_gossip.codec._base import DecodeError
 from trio_gossip.codec._native import codec as wire
-from trio_gossip.codec._native import fields, frames
+from trio_gossip.codec._native import fields, frame_coders, frames
 from trio_gossip.codec._native.codec import NativeCodec, PacketRoom
 from trio_gossip.codec.messages import Broadcast
 from trio_gossip.engine._context import Context
@@ -117,6 +117,7 @@ def trailing_bytes_are_accepted(patch):
 def frames_of_any_length(patch):
     """Let an unknown peer announce a frame of gigabytes, and buffer whatever it sends."""
     patch.value(frames, "FRAME_BYTES_MAX", 1 << 32)
+    patch.value(frame_coders, "FRAME_BYTES_MAX", 1 << 32)
 
 
 @mutant("al8n/memberlist 158: half a gigabyte of queued payload was possible")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.testing.checkers.proofs import breaking, nothing, notices, patch
-from trio_gossip.codec._native import codec
+from trio_gossip.codec._native.message_coders import MESSAGE_ENCODERS
 from trio_gossip.codec.messages import Broadcast, Dead, Suspect
 from trio_gossip.engine._anti_entropy.sessions import PushPullInitiator
 from trio_gossip.engine._claims.rules import Claims
@@ -60,9 +60,9 @@ def a_join_completes_with_an_empty_result(monkeypatch):
 
 @breaks("delivered-whole")
 def payloads_are_truncated(monkeypatch):
-    encode = codec._ENCODERS[Broadcast]
+    encode = MESSAGE_ENCODERS[Broadcast]
     monkeypatch.setitem(
-        codec._ENCODERS,
+        MESSAGE_ENCODERS,
         Broadcast,
         lambda m: encode(Broadcast(m.origin, m.epoch, m.counter, m.payload[:-1])),
     )

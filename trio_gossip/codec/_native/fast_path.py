@@ -16,11 +16,11 @@ from cbor2 import dumps
 from trio_gossip.codec._native.summary import EQUAL, SUMMARY_BYTES
 from trio_gossip.codec.messages import Ack, Message, Ping, ServiceNews
 
-_ACK: Final = b"\x84\x02\x1a"
+_ACK: Final = bytes((0x84, Ack.code, 0x1A))
 """Start of an ack: an array of four items, the code, and the head of a 32-bit sequence number."""
 _ACK_TAIL: Final = b"\x40\x41" + EQUAL
 """End of an ack: an empty payload, and the one-byte summary that means "equal"."""
-_PING: Final = b"\x86\x00\x1a"
+_PING: Final = bytes((0x86, Ping.code, 0x1A))
 """Start of a ping: an array of six items, the code, and the head of a 32-bit sequence number."""
 _PING_TAIL: Final = b"\xf6\x48"
 """Bytes after a ping's two names: a null reply address, and the head of an eight-byte summary."""
