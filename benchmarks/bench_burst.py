@@ -53,7 +53,8 @@ async def burst(network: GossipNetwork, scope: str, members: int, keys: int, los
             network.lossy(loss)
         where = {"member": names[0]} if scope == "state" else {}
         sent = network.statistics().sent
-        began, cpu = trio.current_time(), time.process_time()
+        began = trio.current_time()
+        cpu = time.process_time()
         for number in range(keys):
             getattr(writer, scope).set(f"lobby/user-{number}", b"here")
         written = time.process_time()

@@ -52,7 +52,7 @@ from typing import NamedTuple
 
 import pydantic
 import trio
-from common.harness import spread
+from common.harness import load_average, spread
 
 from trio_gossip import Call, SharedValue
 from trio_gossip_transports import Keyring, open_member, start_member
@@ -120,7 +120,8 @@ async def drive_asyncio(calls):
     pending = commands()
     while command := await asyncio.to_thread(next, pending, None):
         method, callers, seconds = command
-        times, began = [], time.perf_counter()
+        times = []
+        began = time.perf_counter()
         loops = (
             repeat(calls[method], ECHOES.get(method, PAYLOAD), began + seconds, times)
             for _ in range(callers)
@@ -133,7 +134,8 @@ async def drive_trio(calls):
     pending = commands()
     while command := await trio.to_thread.run_sync(next, pending, None):
         method, callers, seconds = command
-        times, began = [], time.perf_counter()
+        times = []
+        began = time.perf_counter()
         async with trio.open_nursery() as nursery:
             for _ in range(callers):
                 nursery.start_soon(
@@ -151,7 +153,8 @@ def drive_threads(calls):
 
     with ThreadPoolExecutor(CONCURRENCY) as pool:
         for method, callers, seconds in commands():
-            times, began = [], time.perf_counter()
+            times = []
+            began = time.perf_counter()
             run = partial(loop, calls[method], ECHOES.get(method, PAYLOAD), began + seconds, times)
             for future in [pool.submit(run) for _ in range(callers)]:
                 future.result()
@@ -226,7 +229,8 @@ async def with_grpc(address):
             ask = partial(channel.unary_unary("/bench/echo"), PAYLOAD)
             await drive_asyncio({"ask": ask, "deadline": partial(ask, timeout=TIMEOUT_SECONDS)})
         return
-    server, methods = grpc.aio.server(), {"echo": grpc.unary_unary_rpc_method_handler(echo)}
+    server = grpc.aio.server()
+    methods = {"echo": grpc.unary_unary_rpc_method_handler(echo)}
     server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("bench", methods)])
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
@@ -258,7 +262,8 @@ async def with_zeromq(address):
     import zmq.asyncio
 
     socket = zmq.asyncio.Context.instance().socket(zmq.DEALER if address else zmq.ROUTER)
-    waiting, numbers = {}, itertools.count()
+    waiting = {}
+    numbers = itertools.count()
 
     async def serve():
         while True:
@@ -271,7 +276,8 @@ async def with_zeromq(address):
 
     async def call():
         number = b"%d" % next(numbers)
-        waiting[number] = future = asyncio.get_running_loop().create_future()
+        future = asyncio.get_running_loop().create_future()
+        waiting[number] = future
         await socket.send_multipart([number, PAYLOAD])
         return await future
 
@@ -327,7 +333,8 @@ class Pair:
 
     def measure(self, method, callers, seconds):
         """Return the median latency (us), calls per second, and CPU time per call (us)."""
-        caller, before = self.processes[1], self._cpu_seconds()
+        _, caller = self.processes
+        before = self._cpu_seconds()
         print(json.dumps([method, callers, seconds]), file=caller.stdin, flush=True)
         count, took, median = json.loads(caller.stdout.readline())
         return 1e6 * median, count / took, 1e6 * (self._cpu_seconds() - before) / count
@@ -355,7 +362,12 @@ def targets():
 
 def print_ratio(label, ratios, figure, bound):
     ratio = statistics.median(ratios)
-    word, is_met = ("least", ratio >= bound) if figure == "rate" else ("most", ratio <= bound)
+    if figure == "rate":
+        word = "least"
+        is_met = ratio >= bound
+    else:
+        word = "most"
+        is_met = ratio <= bound
     verdict = "ok" if is_met else "MISSED"
     print(f"{label:43}{spread(ratios, 2):>22}  at {word} {bound:.2f}: {verdict}")
 
@@ -368,13 +380,17 @@ def print_results(rows):
     for (kind, method), row in rows.items():
         cpu, cpu_many = (statistics.median(row[each]) for each in ("cpu", "cpu_many"))
         label = kind if kind in PEERS and method == "ask" else f"{kind} {method}"
-        latency, rate = spread(row["latency"]), spread(row["rate"])
+        latency = spread(row["latency"])
+        rate = spread(row["rate"])
         print(f"{label:21}{latency:>24}{cpu:8.0f}{rate:>30}{cpu_many:8.0f}")
     print()
     for figure, ours, other, bound in targets():
         if ours in rows and other in rows:
             ratios = divide(rows[ours][figure], rows[other][figure])
-            label = f"{figure} of {' '.join(ours)} / {other[other[0] == ours[0]]}"
+            our_kind, our_method = ours
+            other_kind, other_method = other
+            difference = other_method if other_kind == our_kind else other_kind
+            label = f"{figure} of {our_kind} {our_method} / {difference}"
             print_ratio(label, ratios, figure, bound)
 
 
@@ -438,29 +454,39 @@ UNITS = {"latency": "us", "rate": "calls/s", "cpu": "us"}
 """The unit of each figure, in the order in which ``Pair.measure`` returns them."""
 
 
+class Row(NamedTuple):
+    """A contender, and the way in which it calls."""
+
+    kind: str
+    method: str
+
+
 class Comparison(NamedTuple):
-    """One figure of two calls, each given as its kind and method, and the bound of the ratio."""
+    """One figure of two rows, and the bound of the ratio."""
 
     label: str
     figure: str
-    ours: tuple[str, str]
-    other: tuple[str, str]
+    ours: Row
+    other: Row
     bound: float
     callers: int = 1
 
 
-BLOCKING, SYNC_GRPC = ("threads", "deadline"), ("grpc.sync", "deadline")
+BLOCKING = Row("threads", "deadline")
+SYNC_GRPC = Row("grpc.sync", "deadline")
 APPLICATIONS = [
     Comparison("latency of blocking ask / grpc.sync", "latency", BLOCKING, SYNC_GRPC, 0.85),
     Comparison("rate of 16 threads / grpc.sync", "rate", BLOCKING, SYNC_GRPC, 1.5, callers=16),
     Comparison(
         "latency of typed on asyncio / grpc.aio",
         "latency",
-        ("asyncio", "timeout"),
-        ("grpc.aio", "deadline"),
+        Row("asyncio", "timeout"),
+        Row("grpc.aio", "deadline"),
         0.7,
     ),
-    Comparison("cpu of blocking ask_owner / ask", "cpu", ("threads", "ask_owner"), BLOCKING, 1.1),
+    Comparison(
+        "cpu of blocking ask_owner / ask", "cpu", Row("threads", "ask_owner"), BLOCKING, 1.1
+    ),
 ]
 MODEL_BOUND = 1.5
 
@@ -482,7 +508,8 @@ def print_comparison(label, figure, bound, ours, other):
 async def measure_models(rounds, seconds):
     """Return the CPU time (us) to write and read a model as a declared value, and by hand."""
     item = Item(id=1, title="x" * 60)
-    key, adapter = SharedValue("declared", Item), pydantic.TypeAdapter(Item)
+    key = SharedValue("declared", Item)
+    adapter = pydantic.TypeAdapter(Item)
 
     def declared():
         values.set(key, item)
@@ -518,7 +545,7 @@ def compare_applications(kinds, rounds, seconds):
     with ExitStack() as stack:
         pairs = start_pairs([kind for kind in kinds if kind in needed], stack, seconds)
         for each in APPLICATIONS:
-            if each.ours[0] in pairs and each.other[0] in pairs:
+            if each.ours.kind in pairs and each.other.kind in pairs:
                 ours, other = (partial(measure, each, *call) for call in (each.ours, each.other))
                 figures = alternate(ours, other, rounds)
                 print_comparison(each.label, each.figure, each.bound, *figures)
@@ -547,13 +574,14 @@ def main():
     if options.side:
         run_side(*options.side)
         return
-    print(f"Python {sys.version.split()[0]}, {os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}")
-    run, rounds = (compare_applications, 15) if options.applications else (compare, 5)
+    print(f"Python {sys.version.split()[0]}, {os.cpu_count()} cores, load {load_average():.1f}")
+    run = compare_applications if options.applications else compare
+    rounds = 15 if options.applications else 5
     if options.quick:
         run(options.kinds, 1, 0.1)
     else:
         run(options.kinds, options.rounds or rounds, options.seconds)
-    print(f"load {os.getloadavg()[0]:.1f}")
+    print(f"load {load_average():.1f}")
 
 
 if __name__ == "__main__":

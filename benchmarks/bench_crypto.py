@@ -58,7 +58,8 @@ FLOOD_INTERVAL = 1e-5
 BURST = 5000
 """Number of warm-up packets. It exceeds every initial budget, so a flood is in its steady state."""
 
-US, PEER = Address("10.0.0.1", 7946), Address("10.0.0.2", 7946)
+US = Address("10.0.0.1", 7946)
+PEER = Address("10.0.0.2", 7946)
 LABEL = b"bench"
 
 
@@ -100,8 +101,10 @@ def main() -> None:
 def native_pair() -> tuple[NativeSealer, NativeSealer]:
     """Return two sealers with an established session, in which the first is the sender."""
     ring = Keyring([Key.generate()])
-    one, other = NativeSealer(ring, LABEL), NativeSealer(ring, LABEL)
-    outgoing, ends = one.seal(b"first", PEER, 0.0), (other, one)
+    one = NativeSealer(ring, LABEL)
+    other = NativeSealer(ring, LABEL)
+    outgoing = one.seal(b"first", PEER, 0.0)
+    ends = (other, one)
     for depth in range(3):
         (datagram, _), *_ = outgoing
         opened = ends[depth % 2].open(datagram, (US, PEER)[depth % 2], 0.0)
@@ -120,22 +123,32 @@ def packets(options: argparse.Namespace) -> list[tuple[str, list[Measure]]]:
     """Measure encrypting and decrypting valid packets, and bare AES-GCM."""
     tables = []
     for size in SIZES:
-        measures, ratios = [], []
-        bare = bare_cipher(size, options.rounds, options.turns)
+        measures = []
+        ratios = []
+        bare_encrypt, bare_decrypt = bare_cipher(size, options.rounds, options.turns)
         pairs: dict[str, tuple[PacketSealer, PacketSealer]] = {
             "native": native_pair(),
             "memberlist": memberlist_pair(),
         }
         for name, (one, other) in pairs.items():
             seal, opening = time_sealers(one, other, size, options.rounds, options.turns)
-            for what, samples, alone in (("seal", seal, bare[0]), ("open", opening, bare[1])):
+            for what, samples, alone in (
+                ("seal", seal, bare_encrypt),
+                ("open", opening, bare_decrypt),
+            ):
                 measures.append(Measure(f"{name}: {what}", "us", samples, ONE_PACKET_AIM))
                 ratio = [each / base for each, base in zip(samples, alone, strict=True)]
                 ratios.append(Measure(f"{name}: {what}, times AES-GCM alone", "x", ratio))
-        measures.append(Measure("AES-GCM alone: encrypt", "us", bare[0]))
-        measures.append(Measure("AES-GCM alone: decrypt", "us", bare[1]))
+        measures.append(Measure("AES-GCM alone: encrypt", "us", bare_encrypt))
+        measures.append(Measure("AES-GCM alone: decrypt", "us", bare_decrypt))
         tables.append((f"One packet of {size:,} bytes (CPU time, AES-256)", measures + ratios))
     return tables
+
+
+def seal_packet(sealer: PacketSealer, data: bytes, now: float) -> bytes:
+    """Return the first datagram that ``sealer`` sends to the peer for ``data``."""
+    datagram, _ = sealer.seal(data, PEER, now)[0]
+    return datagram
 
 
 def time_sealers(
@@ -143,11 +156,13 @@ def time_sealers(
 ) -> tuple[list[float], list[float]]:
     """Return the microseconds to encrypt and to decrypt, in samples of ``turns`` packets."""
     data = random.Random(1).randbytes(size)
-    seal_times, open_times = [], []
+    seal_times = []
+    open_times = []
     sealed: list[bytes] = []
 
     def seal() -> None:
         for _ in range(turns):
+            # This is seal_packet, inlined so that its call is not timed.
             sealed.append(one.seal(data, PEER, 1.0)[0][0])
 
     def unseal() -> None:
@@ -158,17 +173,20 @@ def time_sealers(
         sealed.clear()
         gc.collect()
         seal_times.append(cpu_microseconds(seal, turns))
-        assert other.open(one.seal(data, PEER, 1.0)[0][0], US, 1.0).packets == [data]
+        assert other.open(seal_packet(one, data, 1.0), US, 1.0).packets == [data]
         open_times.append(cpu_microseconds(unseal, turns))
     return seal_times, open_times
 
 
 def bare_cipher(size: int, rounds: int, turns: int) -> tuple[list[float], list[float]]:
     """Time the bare cipher, with a fixed nonce and a native header's worth of associated data."""
-    data, cipher = random.Random(1).randbytes(size), AESGCM(bytes(32))
-    nonce, bound = bytes(12), bytes(32)
+    data = random.Random(1).randbytes(size)
+    cipher = AESGCM(bytes(32))
+    nonce = bytes(12)
+    bound = bytes(32)
     sealed = cipher.encrypt(nonce, data, bound)
-    encrypt_times, decrypt_times = [], []
+    encrypt_times = []
+    decrypt_times = []
 
     def encrypt() -> None:
         for _ in range(turns):
@@ -190,9 +208,10 @@ def bare_cipher(size: int, rounds: int, turns: int) -> tuple[list[float], list[f
 
 def junk(options: argparse.Namespace) -> list[tuple[str, list[Measure]]]:
     """Measure dropping each kind of invalid packet, in a flood of 100,000 per second."""
-    turns, rng = options.turns, random.Random(2)
+    turns = options.turns
+    rng = random.Random(2)
     one, other = native_pair()
-    good = [one.seal(bytes(100), PEER, 0.0)[0][0] for _ in range(turns)]
+    good = [seal_packet(one, bytes(100), 0.0) for _ in range(turns)]
     head = good[0][:13]  # type, key id, token
     for each in good:
         other.open(each, US, 0.0)
@@ -246,7 +265,8 @@ def time_drops(
     sealer: PacketSealer, datagrams: list[bytes], rounds: int, interval: float = FLOOD_INTERVAL
 ) -> list[float]:
     """Return the microseconds per dropped datagram. Replies are built and then discarded."""
-    times, now = [], 1.0
+    times = []
+    now = 1.0
 
     def flood() -> None:
         nonlocal now

@@ -52,6 +52,7 @@ import time
 from collections import Counter, defaultdict
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 from common import harness
 from common.contenders import GRPC_KINDS, Contender, compare, open_contenders
@@ -80,6 +81,14 @@ TARGETS = {
 """The highest acceptable ratio of CPU time to that of the first contender."""
 
 
+class BusyRound(NamedTuple):
+    """The median delays to and from a worker that computes, and its speed."""
+
+    inbound_ms: float
+    outbound_ms: float
+    steps_per_second: float
+
+
 class Workers(Contender):
     """The workers of one library, with commands for messages and calls."""
 
@@ -87,7 +96,8 @@ class Workers(Contender):
 
     def exchange(self, traffic, size, seconds):
         """Play a list of (offset, sender, topic), and return the delay of each delivery."""
-        sent, arguments = Counter(topic for _, _, topic in traffic), []
+        sent = Counter(topic for _, _, topic in traffic)
+        arguments = []
         common = {"start": time.monotonic() + 0.05, "seconds": seconds, "size": size}
         for at, topics in enumerate(self._topics):
             sends = [(offset, topic) for offset, sender, topic in traffic if sender == at]
@@ -101,21 +111,22 @@ class Workers(Contender):
         return self._children.request(self._workers[1], "echo", count=count, size=size)["result"]
 
     def while_busy(self, step, offsets, seconds):
-        """Return the median delays to and from a worker that computes, and its steps a second."""
+        """Exchange messages with a worker that computes in steps of ``step`` seconds."""
         request = partial(self._children.request, self._workers[1])
         request("compute", step=step)
         began, before = request("progress", stop=False)["result"]
-        delays = [
+        inbound, outbound = [
             statistics.median(self.exchange([(at, *route) for at in offsets], 100, seconds))
             for route in ((0, "in"), (1, "out"))
         ]
         ended, after = request("progress", stop=True)["result"]
-        return 1000 * delays[0], 1000 * delays[1], (after - before) / (ended - began)
+        return BusyRound(1000 * inbound, 1000 * outbound, (after - before) / (ended - began))
 
 
 def random_traffic(title, options, topics, rate):
     """Compare with Redis on ``rate`` messages a second, with random times, senders and topics."""
-    names, seconds = sorted(set().union(*topics)), options.seconds
+    names = sorted(set().union(*topics))
+    seconds = options.seconds
 
     def play(contender, number):
         rng = random.Random(number)
@@ -132,7 +143,8 @@ def random_traffic(title, options, topics, rate):
 
 def rooms(options):
     for workers in options.workers:
-        rng, topics = random.Random(0), [[] for _ in range(workers)]
+        rng = random.Random(0)
+        topics = [[] for _ in range(workers)]
         for room in range(300):
             for listener in rng.sample(topics, min(workers, 3)):
                 listener.append(f"room-{room}")
@@ -169,27 +181,36 @@ def calls(options):
 
 
 def busy(options):
-    rng, seconds = random.Random(0), options.seconds / 2
+    rng = random.Random(0)
+    seconds = options.seconds / 2
     offsets = sorted(rng.uniform(0, seconds) for _ in range(max(round(20 * seconds), 1)))
-    targets = {"ms to it": "at most 3", "ms from it": "at most 3", "steps/s": "at least 0.95"}
+    targets = [
+        ("inbound_ms", "ms to it", "at most 3"),
+        ("outbound_ms", "ms from it", "at most 3"),
+        ("steps_per_second", "steps/s", "at least 0.95"),
+    ]
     with open_contenders(options, "redis", [["out"], ["in"]], Workers) as contenders:
         for step in [0.001] if options.quick else [0.0001, 0.001, 0.003]:
             rounds = defaultdict(list)
             for number in range(options.rounds):
                 for label in reversed(contenders) if number % 2 else contenders:
                     rounds[label].append(contenders[label].while_busy(step, offsets, seconds))
-            print(f"\nbusy, steps of {1000 * step:g} ms; load {os.getloadavg()[0]:.1f}")
-            for at, (unit, target) in enumerate(targets.items()):
-                for label, rows in rounds.items():
-                    line = f"  {label:20} {spread([row[at] for row in rows], 1):>28} {unit:10}"
+            print(f"\nbusy, steps of {1000 * step:g} ms; load {harness.load_average():.1f}")
+            for field, unit, target in targets:
+                figures = {
+                    label: [getattr(row, field) for row in rows] for label, rows in rounds.items()
+                }
+                for label, values in figures.items():
+                    line = f"  {label:20} {spread(values, 1):>28} {unit:10}"
                     if label != "redis" and "redis" in rounds:
-                        ratios = [a[at] / b[at] for a, b in zip(rows, rounds["redis"], strict=True)]
+                        ratios = [a / b for a, b in zip(values, figures["redis"], strict=True)]
                         line += f"  / redis {spread(ratios, 2)}, target {target}"
                     print(line, flush=True)
 
 
 def idle(options):
-    workers, seconds = max(options.workers), 2 * options.seconds
+    workers = max(options.workers)
+    seconds = 2 * options.seconds
 
     def play(*_):
         time.sleep(seconds)
@@ -225,7 +246,9 @@ def main():
     add("--quick", action="store_true", help="run one short round with three workers")
     options = parser.parse_args()
     if options.quick:
-        options.rounds, options.seconds, options.settle = 1, 0.25, 0.5
+        options.rounds = 1
+        options.seconds = 0.25
+        options.settle = 0.5
     options.workers = options.workers or ([3] if options.quick else [2, 8, 32])
     options.source = options.source or [("trio-gossip", harness.ROOT)]
     labels = ["redis", *GRPC_KINDS, *(label for label, _ in options.source)]

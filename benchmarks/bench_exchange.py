@@ -120,7 +120,9 @@ def spread(n: int, mode: str, seed: int) -> Spread:
     simulation.run(step / 2)
     changed = names[n // 2]
     simulation.do(changed, "update_meta", b"new")
-    residues, sent, frames = [1.0 - 1.0 / n], [0.0], [0.0]
+    residues = [1.0 - 1.0 / n]
+    sent = [0.0]
+    frames = [0.0]
     while residues[-1] > 0.0 and len(residues) <= ROUNDS_MAX:
         simulation.run(step)
         stale = sum(
@@ -167,7 +169,10 @@ def main() -> None:
         sizes = ((options.nodes, 1),)
     parameters = {"seed": options.seed, "interval": INTERVAL}
     harness.describe_run("One changed record, spread by exchanges alone (simulated)", parameters)
-    rounds, traffic, residues, curves = [], [], [], []
+    rounds = []
+    traffic = []
+    residues = []
+    curves = []
     for n, usual in sizes:
         runs = options.runs or (2 if options.quick else usual)
         found = {

@@ -59,7 +59,8 @@ class Workers(Contender):
 
     def play(self, do, prefix, count, seed, **values):
         """Spread ``count`` writes of distinct keys over the workers, and return their results."""
-        rng, sends = random.Random(seed), [[] for _ in self._workers]
+        rng = random.Random(seed)
+        sends = [[] for _ in self._workers]
         for number in range(count):
             rng.choice(sends).append((rng.uniform(0, count / RATE), f"{prefix}{seed}/{number}"))
         values["start"] = time.monotonic() + 0.05
@@ -71,7 +72,8 @@ class Workers(Contender):
         def pages():
             return [int(Path(f"/proc/{pid}/statm").read_text().split()[1]) for pid in self._pids]
 
-        before, count = pages(), len(self._workers)
+        before = pages()
+        count = len(self._workers)
         parts = [{"first": keys * n // count, "end": keys * (n + 1) // count} for n in range(count)]
         began = self.cpu_seconds()
         self._request_each("fill", parts)
@@ -84,7 +86,8 @@ class Workers(Contender):
         worker = self._children.start(name, self._command)
         request = partial(self._children.request, worker)
         request("load")
-        began, spent = time.monotonic(), worker.cpu_seconds()
+        began = time.monotonic()
+        spent = worker.cpu_seconds()
         request("open", name=name, address=self._address)
         request("prepare", names=[name], topics=[])
         times = time.monotonic() - began, worker.cpu_seconds() - spent
@@ -102,7 +105,8 @@ def cpu(title, reads, target, options, contenders):
 
 
 def delay(title, target, options, contenders):
-    p99s, count = defaultdict(list), options.writes
+    p99s = defaultdict(list)
+    count = options.writes
     values = {"seconds": count / RATE, "size": 800, "expected": count}
     for number in range(options.rounds + 1):
         for label in reversed(contenders) if number % 2 else contenders:
@@ -114,7 +118,7 @@ def delay(title, target, options, contenders):
             if number:  # round 0 is the warm-up
                 p99s[label].append(1000 * harness.percentile(last, 0.99))
     rows = [harness.Measure(k, "ms", v, None if k == "redis" else target) for k, v in p99s.items()]
-    harness.print_measures(f"{title}; load {os.getloadavg()[0]:.1f}", rows)
+    harness.print_measures(f"{title}; load {harness.load_average():.1f}", rows)
 
 
 def loss(options, contenders):
@@ -126,7 +130,8 @@ def loss(options, contenders):
 
 
 def full(options, contenders):
-    ours, keys = contenders["trio-gossip"], options.keys
+    ours = contenders["trio-gossip"]
+    keys = options.keys
     rows = [harness.Measure("memory for a key, in each worker", "B", ours.fill(keys), 700)]
     if "redis" in contenders:
         rows.append(harness.Measure("in the Redis server", "B", contenders["redis"].fill(keys)[:1]))
@@ -135,7 +140,7 @@ def full(options, contenders):
     target = 3 if keys <= KEYS else None
     rows.append(harness.Measure("a new worker is ready", "s", seconds, target))
     rows.append(harness.Measure("its CPU time", "s", spent))
-    harness.print_measures(f"{keys:,} keys; load {os.getloadavg()[0]:.1f}", rows)
+    harness.print_measures(f"{keys:,} keys; load {harness.load_average():.1f}", rows)
 
 
 SHAPES = {

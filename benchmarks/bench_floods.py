@@ -202,7 +202,8 @@ def _compared(
 ) -> Result:
     passed = flooded["at"] - before["at"]
     cpu = flooded["cpu"] - before["cpu"]
-    was, now = before["victim"], flooded["victim"]
+    was = before["victim"]
+    now = flooded["victim"]
     received = now["received"] - was["received"]
     counters: Counter[str] = Counter()
     probes: Counter[str] = Counter()

@@ -22,6 +22,7 @@ from collections import Counter
 from collections.abc import Generator
 from contextlib import contextmanager
 from functools import partial
+from typing import NamedTuple
 
 import trio
 from common import harness
@@ -33,14 +34,23 @@ PHASE_SECONDS = 10.0
 """Virtual seconds of each phase."""
 
 
+class Cost(NamedTuple):
+    """What one phase costs each member."""
+
+    packets: float
+    cpu_ms: float
+
+
 class Run:
     """One cluster's run through the phases, and its results."""
 
     def __init__(self, network: GossipNetwork, members: int, jobs: int, *, leases: bool) -> None:
-        self.network, self.members, self.jobs = network, members, jobs
+        self.network = network
+        self.members = members
+        self.jobs = jobs
         self.majority_of = members if leases else None
-        self.costs: dict[str, tuple[float, float]] = {}
-        """Packets and milliseconds of CPU time per member, by phase."""
+        self.costs: dict[str, Cost] = {}
+        """The cost of each phase, by its name."""
         self.gaps: list[float] = []
         self.overlaps = 0
         self._running = Counter[str]()
@@ -61,10 +71,12 @@ class Run:
     @contextmanager
     def phase(self, name: str) -> Generator[None]:
         """Record the cost of the block, and check that it ends with every job running."""
-        sent, cpu = self.network.statistics().sent, time.process_time()
+        sent = self.network.statistics().sent
+        cpu = time.process_time()
         yield
-        packets, cpu = self.network.statistics().sent - sent, time.process_time() - cpu
-        self.costs[name] = packets / self.members, 1e3 * cpu / self.members
+        packets = self.network.statistics().sent - sent
+        cpu = time.process_time() - cpu
+        self.costs[name] = Cost(packets / self.members, 1e3 * cpu / self.members)
         if (running := self._running.total()) != self.jobs:
             raise RuntimeError(f"{running} of {self.jobs} jobs run after the phase {name!r}")
 
@@ -115,9 +127,9 @@ def measure(members: int, jobs: int, options: argparse.Namespace) -> list[harnes
         harness.Measure("overlaps", "", [run.overlaps for run in loaded], aim=0),
     ]
     for phase in loaded[0].costs:
-        for index, (what, unit) in enumerate([("packets", ""), ("CPU", "ms")]):
+        for field, what, unit in (("packets", "packets", ""), ("cpu_ms", "CPU", "ms")):
             for label, runs in (("without jobs", plain), ("with jobs", loaded)):
-                samples = [run.costs[phase][index] for run in runs]
+                samples = [getattr(run.costs[phase], field) for run in runs]
                 lines.append(harness.Measure(f"{phase}: {what} per member, {label}", unit, samples))
     return lines
 
@@ -141,7 +153,8 @@ def main() -> None:
     options = parser.parse_args()
     sizes = options.size or [(1000, 30), (100, 300)]
     if options.quick:
-        sizes, options.runs = [(20, 4)], 1
+        sizes = [(20, 4)]
+        options.runs = 1
     harness.describe_run("Jobs", {"sizes": sizes, "runs": options.runs, "leases": options.leases})
     for jobs, members in sizes:
         harness.print_measures(f"{jobs} jobs on {members} members", measure(members, jobs, options))

@@ -70,7 +70,8 @@ def _join(children: Children, workers: list[Child], n: int) -> tuple[float, int,
         names = [f"member-{at * share + number:09}" for number in range(share)]
         addresses |= children.request(worker, "open", names=names)["addresses"]
     seed = addresses["member-000000000"]
-    started, cpu = time.monotonic(), sum(worker.cpu_seconds() for worker in workers)
+    started = time.monotonic()
+    cpu = sum(worker.cpu_seconds() for worker in workers)
     answers = children.request_all(workers, "join", timeout=max(60, n / 2), seed=seed, expect=n)
     cpu = sum(worker.cpu_seconds() for worker in workers) - cpu
     failed = [error for line in answers for error in line["failed"]]

@@ -18,7 +18,7 @@ import logging
 import statistics
 import time
 from contextlib import suppress
-from typing import Any
+from typing import Any, NamedTuple
 
 from common import harness
 from common.harness import Measure, print_measures
@@ -36,6 +36,13 @@ SURVIVOR_SETTINGS: list[dict[str, Any]] = [
     {"awareness_max": 2},
     {"max_factor": 2, "awareness_max": 2},
 ]
+
+
+class IdleCost(NamedTuple):
+    """Each member's packets per second, and the CPU seconds per member and second."""
+
+    rates: list[float]
+    cpu: float
 
 
 def main() -> None:
@@ -69,19 +76,19 @@ def idle_measures(size: int, options: argparse.Namespace) -> list[Measure]:
         harness.print_note(f"{size} members, {title}")
         runs = [idle_cost(seed, size, listed, options.seconds) for seed in range(options.seeds)]
         measures += [
-            Measure(f"{title}: packets, mean", "1/s", [statistics.mean(run[0]) for run in runs]),
-            Measure("  packets, busiest member", "1/s", [max(run[0]) for run in runs]),
-            Measure("  CPU per member", "ms/s", [1000 * run[1] for run in runs]),
+            Measure(f"{title}: packets, mean", "1/s", [statistics.mean(run.rates) for run in runs]),
+            Measure("  packets, busiest member", "1/s", [max(run.rates) for run in runs]),
+            Measure("  CPU per member", "ms/s", [1000 * run.cpu for run in runs]),
         ]
     return measures
 
 
-def idle_cost(seed: int, size: int, listed: int, seconds: float) -> tuple[list[float], float]:
-    """Return each member's packets per second, and the CPU seconds per member and second."""
+def idle_cost(seed: int, size: int, listed: int, seconds: float) -> IdleCost:
+    """Measure an idle cluster of ``size`` members, whose quorum lists ``listed`` of them."""
     network = GossipNetwork(seed)
     names = [f"n{number:04}" for number in range(size)]
 
-    async def measure() -> tuple[list[float], float]:
+    async def measure() -> IdleCost:
         async with network.clusters(*names, quorum=names[:listed]) as members:
             await network.run_for(WARM_SECONDS)
             before = [member.statistics().transport.sent for member in members]
@@ -91,7 +98,7 @@ def idle_cost(seed: int, size: int, listed: int, seconds: float) -> tuple[list[f
             after = [member.statistics().transport.sent for member in members]
             assert all(member.is_ready for member in members)
         rates = [(last - first) / seconds for first, last in zip(before, after, strict=True)]
-        return rates, cpu_seconds / size / seconds
+        return IdleCost(rates, cpu_seconds / size / seconds)
 
     return network.run(measure)
 

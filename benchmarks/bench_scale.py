@@ -42,7 +42,8 @@ WORKLOADS = "none", "chat", "cache", "fanout", "presence", "jobs", "leases", "ca
 
 def measure(size, workloads, options):
     context = multiprocessing.get_context("fork")
-    number, results = options.processes or 1, context.Queue()
+    number = options.processes or 1
+    results = context.Queue()
     barrier = context.Barrier(number) if number > 1 else None
     children = [
         context.Process(
@@ -92,8 +93,12 @@ def main():
     parser.add_argument("--quick", action="store_true", help="a smoke test")
     options = parser.parse_args()
     if options.quick:
-        options.sizes, options.workloads, options.rooms = [4], "chat+presence+calls+leases", 50
-        options.phases, options.seconds, options.settle = ["steady", "crash"], 1.0, 5.0
+        options.sizes = [4]
+        options.workloads = "chat+presence+calls+leases"
+        options.rooms = 50
+        options.phases = ["steady", "crash"]
+        options.seconds = 1.0
+        options.settle = 5.0
     groups = [each.split("+") for each in options.workloads.split(",")]
     if unknown := {each for group in groups for each in group}.difference(WORKLOADS):
         parser.error(f"unknown workloads: {', '.join(sorted(unknown))}")

@@ -66,7 +66,10 @@ def main() -> None:
     rounds = options.rounds or (2 if options.quick else 9)
     sizes = SIZES[:2] if options.quick else SIZES
     harness.describe_run("Simulator, idle clusters on one core", {"rounds": rounds})
-    speed, memory, build, crash = [], [], [], []
+    speed = []
+    memory = []
+    build = []
+    crash = []
     for nodes, how, seconds, aim in sizes:
         what = f"{nodes} nodes" + (f", {how}" if how else "")
         harness.print_note(what)

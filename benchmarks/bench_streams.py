@@ -24,6 +24,7 @@ import sys
 import time
 from collections import defaultdict
 from contextlib import AsyncExitStack, asynccontextmanager
+from typing import NamedTuple
 
 from common.harness import Measure, describe_run, finish, print_measures
 from common.processes import Children
@@ -64,7 +65,8 @@ async def open_ours(kind, address):
             return cluster.stream("server", TYPED, plan)
         return cluster.stream("server", "plain", json.dumps(plan).encode())
 
-    name, seeds = ("caller", [address]) if address else ("server", [])
+    name = "caller" if address else "server"
+    seeds = [address] if address else []
     async with open_member(name, bind="127.0.0.1:0", join=seeds) as cluster:
         cluster.answers("plain")(plain)
         cluster.answers(TYPED)(typed)
@@ -113,7 +115,8 @@ async def run_side(kind, address=None):
     opened = open_grpc(address) if kind == GRPC else open_ours(kind, address)
     async with opened as side, AsyncExitStack() as held:
         while line := await asyncio.to_thread(sys.stdin.readline):
-            command, began = json.loads(line), time.perf_counter()
+            command = json.loads(line)
+            began = time.perf_counter()
             response = {"done": command["do"]}
             match command:
                 case {"do": "address"}:
@@ -133,6 +136,13 @@ async def run_side(kind, address=None):
 # -- the comparison ---------------------------------------------------------------------
 
 
+class Reading(NamedTuple):
+    """The items per second, and the CPU time of one item in microseconds."""
+
+    rate: float
+    cpu_us: float
+
+
 class Contender:
     def __init__(self, children, kind):
         command = [sys.executable, __file__, "--side", kind]
@@ -143,11 +153,11 @@ class Contender:
         self.read(1, 10)  # connect
 
     def read(self, streams, count, interval=0):
-        """Return the items per second, and the CPU time of one item in microseconds."""
+        """Measure reading ``count`` items from each of ``streams`` streams."""
         before = self.server.cpu_seconds() + self.client.cpu_seconds()
         line = self.request(self.client, "read", streams=streams, count=count, interval=interval)
         used = self.server.cpu_seconds() + self.client.cpu_seconds() - before
-        return line["rate"], 1e6 * used / (streams * count)
+        return Reading(line["rate"], 1e6 * used / (streams * count))
 
     def megabytes(self):
         return self.server.resident_megabytes() + self.client.resident_megabytes()
@@ -178,19 +188,23 @@ def compare(rounds, seconds):
     kinds = ["bytes", "typed", GRPC]
     if importlib.util.find_spec("grpc") is None:
         print(f"{kinds.pop()} is not installed, and is left out: pip install --group bench")
-    rates, costs, paces, memory = defaultdict(list), defaultdict(list), defaultdict(list), []
+    rates = defaultdict(list)
+    costs = defaultdict(list)
+    paces = defaultdict(list)
+    memory = []
     with Children() as children:
-        contenders, counts = {kind: Contender(children, kind) for kind in kinds}, {}
+        contenders = {kind: Contender(children, kind) for kind in kinds}
+        counts = {}
         for kind, contender in contenders.items():
             first, second = contender.measure_growth(seconds)
             memory.append(Measure(f"{kind}, first period", "MB", [first]))
             aim = None if kind == GRPC else 0.5
             memory.append(Measure(f"{kind}, second period", "MB", [second], aim=aim))
-            counts[kind] = 1 + int(contender.read(1, 2000)[0] * seconds / 2)
+            counts[kind] = 1 + int(contender.read(1, 2000).rate * seconds / 2)
         for number in range(rounds):
             order = kinds[::-1] if number % 2 else kinds
             for kind in order:
-                rates[kind].append(contenders[kind].read(1, counts[kind])[0])
+                rates[kind].append(contenders[kind].read(1, counts[kind]).rate)
             for kind in order:
                 pace, cost = contenders[kind].read(STREAMS, round(seconds / INTERVAL), INTERVAL)
                 paces[kind].append(pace)

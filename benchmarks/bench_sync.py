@@ -218,13 +218,14 @@ def sync(differences: int, known: bool, behind: bool, seed: int) -> tuple[float,
         member.name: attrs.evolve(member, incarnation=member.incarnation + 1)
         for member in rng.sample(old[2:], differences)
     }
-    names = (old[0].name, old[1].name)
+    stale_name = old[0].name
+    informed_name = old[1].name
     base = TableBase.of(old)
     updated = TableBase.of([changed.get(member.name, member) for member in old])
-    pair = Pair(base, base if known else updated, names)
-    pair.start(names[0] if behind else names[1])
+    pair = Pair(base, base if known else updated, (stale_name, informed_name))
+    pair.start(stale_name if behind else informed_name)
     if known:
-        table = pair.engines[names[1]]._context.table
+        table = pair.engines[informed_name]._context.table
         for member in changed.values():
             table.replace(table.get(member.name), member, now=pair.now)
     pair.now += 5.0
@@ -250,21 +251,25 @@ def sync_state(count: int, writers: int, differences: int, seed: int) -> int:
     """Return the bytes of one comparison."""
     rng = random.Random(seed)
     now_ms = 1_700_000_000_000
-    sides = [SharedStore(name, now_ms << 20, rng=rng, clock=HybridClock(60_000)) for name in "ab"]
+    requester, responder = [
+        SharedStore(name, now_ms << 20, rng=rng, clock=HybridClock(60_000)) for name in "ab"
+    ]
     missing = set(rng.sample(range(count), differences))
     for number in range(count):
-        writer, version = f"member-{number % writers:04}", number // writers + 1
+        writer = f"member-{number % writers:04}"
+        version = number // writers + 1
         stamp = (now_ms + number) << 16
         record = Record(writer, now_ms << 20, version, f"key-{number:05}", stamp, b"v" * 50)
-        for side in sides[number in missing :]:
-            side.receive(record, now_ms=now_ms + count)
-    comparison = Comparison(sides[0], is_new=False)
+        if number not in missing:
+            requester.receive(record, now_ms=now_ms + count)
+        responder.receive(record, now_ms=now_ms + count)
+    comparison = Comparison(requester, is_new=False)
     size = 0
     while comparison.request is not None:
-        answer, _ = answer_untrusted(sides[1], comparison.request, now_ms=now_ms + count)
+        answer, _ = answer_untrusted(responder, comparison.request, now_ms=now_ms + count)
         size += len(comparison.request) + len(answer)
         comparison.handle_response(answer, now_ms=now_ms + count)
-    assert sides[0].digest == sides[1].digest
+    assert requester.digest == responder.digest
     return size
 
 

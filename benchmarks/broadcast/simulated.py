@@ -8,7 +8,7 @@ from __future__ import annotations
 import argparse
 from collections.abc import Iterator
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from common.harness import Measure, percentile, print_measures, print_note
 
@@ -47,6 +47,14 @@ LOSS_PAUSE = 0.5
 
 WITHIN = 3.0
 """Seconds within which a message should reach all members despite packet loss."""
+
+
+class Aims(NamedTuple):
+    """The targets for the time to reach 99 % and all members, and for the sends per member."""
+
+    most: float | None = None
+    whole: float | None = None
+    copies: float | None = None
 
 
 class Spread(Observer):
@@ -94,7 +102,9 @@ def single(options: argparse.Namespace) -> None:
     for mode, changes in MODES.items():
         print_note(f"N={nodes} {mode}: {options.runs} broadcasts")
         simulation, watch, names = _start_idle(nodes, 1, Copies, {}, **changes)
-        most, whole, copies = [], [], []
+        most = []
+        whole = []
+        copies = []
         for run in range(options.runs):
             payload = (b"%d" % run).ljust(options.bytes, b".")
             watch.copies = 0
@@ -106,13 +116,14 @@ def single(options: argparse.Namespace) -> None:
             most.append(1000 * times[int(0.99 * (nodes - 1)) - 1])
             if len(times) == nodes - 1:
                 whole.append(1000 * times[-1])
-        aims = (15.0, 250.0, 16.0) if mode == "eager" else (None, None, None)
-        single_99, single_100 = REFERENCE["single 99"], REFERENCE["single 100"]
+        aims = Aims(most=15.0, whole=250.0, copies=16.0) if mode == "eager" else Aims()
+        single_99 = REFERENCE["single 99"]
+        single_100 = REFERENCE["single 100"]
         measures += [
-            Measure(f"{mode}: to 99 %", "ms", most, aims[0], False, single_99, by_mean=True),
-            Measure(f"{mode}: to all", "ms", whole, aims[1], False, single_100, by_mean=True),
+            Measure(f"{mode}: to 99 %", "ms", most, aims.most, False, single_99, by_mean=True),
+            Measure(f"{mode}: to all", "ms", whole, aims.whole, False, single_100, by_mean=True),
             Measure(f"{mode}: to all, p99", "ms", [percentile(whole, 0.99)] if whole else []),
-            Measure(f"{mode}: sends per member", "1", copies, aims[2]),
+            Measure(f"{mode}: sends per member", "1", copies, aims.copies),
         ]
     title = f"Simulated, N={nodes}, links of 1 ms: one broadcast of {options.bytes} bytes"
     print_measures(title, measures)
@@ -131,7 +142,8 @@ def storm(options: argparse.Namespace) -> None:
         began = simulation.now
         started_at: dict[str, float] = {}
         processes = list(simulation.processes.values())
-        before = {each: (each.packets_sent, each.bytes_sent) for each in processes}
+        packets_before = {each: each.packets_sent for each in processes}
+        bytes_before = {each: each.bytes_sent for each in processes}
         for number, name in enumerate(names):
             delay = number / nodes
             started_at[name] = began + delay
@@ -140,20 +152,23 @@ def storm(options: argparse.Namespace) -> None:
             partial(_has_reached_all, watch, started_at, nodes), options.storm_seconds
         )
         took = simulation.now - began
-        packets = [each.packets_sent - before[each][0] for each in processes]
-        sizes = [(each.bytes_sent - before[each][1]) / 1000 for each in processes]
-        most, whole = [], []
+        packets = [each.packets_sent - packets_before[each] for each in processes]
+        sizes = [(each.bytes_sent - bytes_before[each]) / 1000 for each in processes]
+        most = []
+        whole = []
         for name, moment in started_at.items():
             times = sorted(at - moment for at in watch.at.get(name, ()))
             if len(times) >= int(0.99 * (nodes - 1)):
                 most.append(times[int(0.99 * (nodes - 1)) - 1])
             if len(times) >= nodes - 1:
                 whole.append(times[-1])
-        aims = (0.1, 1.5) if mode == "eager" and nodes == 1000 else (None, None)
+        aims = Aims(most=0.1, whole=1.5) if mode == "eager" and nodes == 1000 else Aims()
         go = {key: f"{text} at N=1,000" for key, text in REFERENCE.items()}
         measures += [
-            Measure(f"{mode}: to 99 %", "s", most, aims[0], False, go["joins 99"], by_mean=True),
-            Measure(f"{mode}: to all", "s", whole, aims[1], False, go["joins 100"], by_mean=True),
+            Measure(f"{mode}: to 99 %", "s", most, aims.most, False, go["joins 99"], by_mean=True),
+            Measure(
+                f"{mode}: to all", "s", whole, aims.whole, False, go["joins 100"], by_mean=True
+            ),
             Measure(f"{mode}: reached all", "share", [len(whole) / nodes]),
             Measure(f"{mode}: until all updates reached all", "s", [took]),
             Measure(f"{mode}: packets per member until then", "1", packets),

@@ -25,8 +25,9 @@ def find_missing(kind):
     """Return a description of a contender's missing dependency, or None."""
     if kind not in SERVERS:
         return None
-    if find_program(SERVERS[kind][0]) is None:
-        return f"{SERVERS[kind][0]} is not installed"
+    program, *_ = SERVERS[kind]
+    if find_program(program) is None:
+        return f"{program} is not installed"
     if importlib.util.find_spec(kind) is None:
         return "its client is not installed (pip install --group bench)"
     return None
@@ -35,7 +36,7 @@ def find_missing(kind):
 def start_broker(kind, stack):
     """Start a server on a free port, and return its process and address once it listens."""
     with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = probe.getsockname()[1]
+        _, port = probe.getsockname()
     program, *options = SERVERS[kind]
     server = subprocess.Popen(
         [find_program(program), *options, str(port)],

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import importlib.util
-import os
 import statistics
 import sys
 import time
@@ -35,20 +34,24 @@ class Contender:
 
     def __init__(self, stack, kind, checkout, topics):
         """Start a worker for each list of ``topics``, subscribed to those."""
-        self.lost, self._topics, self._pids = 0, topics, []
+        self.lost = 0
+        self._topics = topics
+        self._pids = []
         address = None
         if kind == "redis":
             server, address = start_broker(kind, stack)
             self._pids.append(server.pid)
         self._children = stack.enter_context(Children())
         command = module_command(self.MODULE, kind, str(checkout))
-        names, self._workers = [f"worker-{at}" for at in range(len(topics))], []
+        names = [f"worker-{at}" for at in range(len(topics))]
+        self._workers = []
         for name in names:
             self._workers.append(worker := self._children.start(name, command))
             self._pids.append(worker.process.pid)
             opened = self._children.request(worker, "open", name=name, address=address)
             address = address or opened["result"]
-        self._command, self._address = command, address
+        self._command = command
+        self._address = address
         self._request_each("prepare", [{"names": names, "topics": each} for each in topics])
 
     def _request_each(self, do, arguments):
@@ -67,8 +70,9 @@ class Contender:
         for pid in self._pids:
             for thread in Path(f"/proc/{pid}/task").iterdir():
                 with suppress(FileNotFoundError, ProcessLookupError):
-                    rest = (thread / "status").read_text().partition("\nvoluntary_ctxt_switches:")
-                    counts[thread.name] = int(rest[2].split()[0])
+                    status = (thread / "status").read_text()
+                    _, _, rest = status.partition("\nvoluntary_ctxt_switches:")
+                    counts[thread.name] = int(rest.split()[0])
         return counts
 
 
@@ -100,20 +104,25 @@ def open_contenders(options, peer, topics, start):
 
 def compare(title, options, contenders, play, targets):
     """Measure and print ``play(contender, round)``, which returns its units of work and delays."""
-    cpu, wakes, delays, loads = defaultdict(list), defaultdict(list), defaultdict(list), []
+    cpu = defaultdict(list)
+    wakes = defaultdict(list)
+    delays = defaultdict(list)
+    loads = []
     for number in range(options.rounds + 1):
         for label in reversed(contenders) if number % 2 else contenders:
             contender = contenders[label]
-            woken, spent = contender.wake_ups(), contender.cpu_seconds()
+            woken = contender.wake_ups()
+            spent = contender.cpu_seconds()
             units, observed = play(contender, number)
-            spent, woken = contender.cpu_seconds() - spent, contender.wake_ups() - woken
+            spent = contender.cpu_seconds() - spent
+            woken = contender.wake_ups() - woken
             if number and units:  # round 0 is the warm-up
                 cpu[label].append(1000 * spent / units)
                 wakes[label].append(woken.total() / units)
                 delays[label] += observed
             elif number:
                 raise SystemExit(f"{title}: {label} has delivered nothing")
-        loads.append(os.getloadavg()[0])
+        loads.append(harness.load_average())
     print(f"\n{title}; load {spread(loads, 1)}")
     for label in contenders:
         line = f"  {label:20} CPU {spread(cpu[label], 3):>26} ms"
@@ -121,7 +130,8 @@ def compare(title, options, contenders, play, targets):
         if delays[label]:
             line += f"  median delay {1000 * statistics.median(delays[label]):.2f} ms"
         print(line)
-    labels, first_source = list(contenders), options.source[0][0]
+    labels = list(contenders)
+    first_source, _ = options.source[0]
     firsts = [label for label in (first_source, first_source + ON_TRIO) if label in labels]
     further_peers = [label for label in labels if label in GRPC_KINDS]
     for base in dict.fromkeys([labels[0], *further_peers, *firsts]):

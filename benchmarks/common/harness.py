@@ -160,6 +160,12 @@ def spread(values: Sequence[float], digits: int = 0) -> str:
     return f"{median:,.{digits}f} ({min(values):,.{digits}f} to {max(values):,.{digits}f})"
 
 
+def load_average() -> float:
+    """Return the machine's load average over the last minute."""
+    last_minute, _, _ = os.getloadavg()
+    return last_minute
+
+
 def _load() -> str:
     return " ".join(f"{load:.2f}" for load in os.getloadavg()) + " (1, 5, 15 minutes)"
 

@@ -36,7 +36,8 @@ class Worker:
         self._nursery = nursery
         self._clusters: dict[str, Cluster] = {}
         self._received = 0
-        self._first = self._last = 0.0
+        self._first = 0.0
+        self._last = 0.0
         self._arrivals: dict[str, list[float]] = {}
 
     async def open(self, names: list[str], **changes: Any) -> dict[str, Any]:

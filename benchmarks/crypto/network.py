@@ -64,12 +64,14 @@ async def _transfer(name: str, megabytes: int) -> tuple[float, float]:
     """Return the wall and CPU seconds until the reader has received all data."""
     total = megabytes << 20
     async with await _transport(name) as one, await _transport(name) as other:
-        began, cpu = 0.0, 0.0
+        began = 0.0
+        cpu = 0.0
 
         async def write() -> None:
             nonlocal began, cpu
             stream = await one.open_stream(other.local_address)
-            began, cpu = time.monotonic(), time.process_time()
+            began = time.monotonic()
+            cpu = time.process_time()
             for _ in range(total // len(CHUNK)):
                 await stream.send_all(CHUNK)
             await stream.aclose()
@@ -165,11 +167,14 @@ def send(options: argparse.Namespace) -> Tables:
 
 def _wait_for_delivery(children: Children, receiver: Child) -> tuple[int, float]:
     """Wait until no more messages arrive, and return their count and time span in seconds."""
-    count, first, last = 0, float("inf"), 0.0
+    count = 0
+    first = float("inf")
+    last = 0.0
     while True:
         time.sleep(0.5)
         counted = children.request(receiver, "counted")
         if not counted["received"]:
             return count, max(last - first, 1e-9)
         count += counted["received"]
-        first, last = min(first, counted["first"]), max(last, counted["last"])
+        first = min(first, counted["first"])
+        last = max(last, counted["last"])

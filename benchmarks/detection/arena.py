@@ -25,7 +25,8 @@ STEP_SECONDS = 0.05
 DIVERGENCE_CHARACTERS = 500
 """Maximum length of the description of diverging views in an error message."""
 
-SUSPECTED, FAILED = "member_suspected", "member_failed"
+SUSPECTED = "member_suspected"
+FAILED = "member_failed"
 BACK = ("member_joined", "member_updated", "member_recovered")
 
 
@@ -202,7 +203,8 @@ class Arena:
         up = set(self.agents)
         found = ""
         for name, view in self.views.items():
-            lacks, more = sorted(up - set(view)), sorted(set(view) - up)
+            lacks = sorted(up - set(view))
+            more = sorted(set(view) - up)
             if lacks or more:
                 found += f"; {name} lacks {', '.join(lacks) or 'nobody'}"
                 found += f" and still sees {', '.join(more)}" if more else ""

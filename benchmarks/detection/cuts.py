@@ -43,9 +43,11 @@ class Cuts:
     def rest(self, seconds: float) -> None:
         """Count all Ethernet frames that idle hosts send."""
         pump_all(self._arenas, SETTLE_SECONDS)
-        before, began = self._network.sent(), time.monotonic()
+        before = self._network.sent()
+        began = time.monotonic()
         pump_all(self._arenas, seconds)
-        after, took = self._network.sent(), time.monotonic() - began
+        after = self._network.sent()
+        took = time.monotonic() - began
         frames, size = (
             (last - first) / took / len(self._network.hosts)
             for first, last in zip(before, after, strict=True)
@@ -209,10 +211,8 @@ class Cuts:
         self.samples[what] = {"known": known or {}, "back": back or {}}
         for arena in self._arenas:
             name = arena.side.name
-            suspected, failed = (
-                arena.false_positives(SUSPECTED, began),
-                arena.false_positives(FAILED, began),
-            )
+            suspected = arena.false_positives(SUSPECTED, began)
+            failed = arena.false_positives(FAILED, began)
             verdict = ("MISSED" if failed else "ok") if name == "lan" else ""
             self.rows.append(
                 (

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from common.harness import Measure, print_measures, print_note
 
@@ -11,7 +12,19 @@ from detection.arena import Arena, pump_all
 SETTLE_SECONDS = 25.0
 """Seconds to wait until all updates have been gossiped and the first push/pulls are over."""
 
-AIM_PACKETS, AIM_BYTES, AIM_CPU = 1.5, 45.0, 1.4
+AIM_PACKETS = 1.5
+AIM_BYTES = 45.0
+AIM_CPU = 1.4
+
+
+class Totals(NamedTuple):
+    """What one member has used up to ``time``."""
+
+    time: float
+    packets: int
+    bytes: int
+    streams: int
+    cpu_seconds: float
 
 
 def rest(arenas: Sequence[Arena], seconds: float, settle: float = SETTLE_SECONDS) -> list[Measure]:
@@ -24,30 +37,39 @@ def rest(arenas: Sequence[Arena], seconds: float, settle: float = SETTLE_SECONDS
     measures = []
     for arena, first, last in zip(arenas, before, after, strict=True):
         name = arena.side.name
-        rates = [
-            [
-                (last[member][at] - first[member][at]) / (last[member][0] - first[member][0])
-                for member in first
-            ]
-            for at in range(1, 5)
-        ]
-        packets, size, streams, cpu = rates
-        aims = (AIM_PACKETS, AIM_BYTES, AIM_CPU) if name == "lan" else (None, None, None)
+        packets = []
+        size = []
+        streams = []
+        cpu = []
+        for member, start in first.items():
+            end = last[member]
+            elapsed = end.time - start.time
+            packets.append((end.packets - start.packets) / elapsed)
+            size.append((end.bytes - start.bytes) / elapsed)
+            streams.append((end.streams - start.streams) / elapsed)
+            cpu.append((end.cpu_seconds - start.cpu_seconds) / elapsed)
+        has_aims = name == "lan"
+        packets_aim = AIM_PACKETS if has_aims else None
+        bytes_aim = AIM_BYTES if has_aims else None
+        cpu_aim = AIM_CPU if has_aims else None
         measures += [
-            Measure(f"{name}: packets", "1/s", packets, aims[0], by_mean=True),
-            Measure(f"{name}: bytes of packets", "1/s", size, aims[1], by_mean=True),
+            Measure(f"{name}: packets", "1/s", packets, packets_aim, by_mean=True),
+            Measure(f"{name}: bytes of packets", "1/s", size, bytes_aim, by_mean=True),
             Measure(f"{name}: streams opened", "1/s", streams),
-            Measure(f"{name}: CPU", "ms/s", [1000 * each for each in cpu], aims[2], by_mean=True),
+            Measure(f"{name}: CPU", "ms/s", [1000 * each for each in cpu], cpu_aim, by_mean=True),
         ]
     return measures
 
 
-def _snapshot(arena: Arena) -> dict[str, tuple[float, ...]]:
-    """Return the current time, packets, bytes, streams and CPU seconds of each member."""
+def _snapshot(arena: Arena) -> dict[str, Totals]:
+    """Return the current totals of each member."""
     responses = arena.fetch_statistics()
     return {
-        name: (
-            *(response["time"], response["packets"], response["bytes"], response["streams"]),
+        name: Totals(
+            response["time"],
+            response["packets"],
+            response["bytes"],
+            response["streams"],
             arena.agents[name].cpu_seconds(),
         )
         for name, response in responses.items()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 import attrs
 from common.harness import Measure, print_measures, print_note
@@ -32,6 +33,13 @@ class Deaths:
     """Seconds from the relaunch of the process until all members see it."""
 
 
+class Kill(NamedTuple):
+    """A killed member, and the time of its SIGKILL."""
+
+    victim: str
+    at: float
+
+
 def kill_all(arenas: Sequence[Arena], kills: int) -> dict[str, Deaths]:
     """Kill one member of each cluster, ``kills`` times.
 
@@ -54,16 +62,16 @@ def kill_all(arenas: Sequence[Arena], kills: int) -> dict[str, Deaths]:
 def _one_round(arenas: Sequence[Arena], found: dict[str, Deaths]) -> None:
     # Wait a random time: kills at a fixed phase of the probe interval would bias the sample.
     pump_all(arenas, 1.0 + arenas[0].rng.random())
-    killed: dict[Arena, tuple[str, float]] = {}
+    killed: dict[Arena, Kill] = {}
     exemptions = []
     for arena in arenas:
         victim = arena.rng.choice(arena.names)
-        killed[arena] = (victim, arena.kill(victim))
-        exemptions.append(arena.exempt(victim, since=killed[arena][1]))
+        killed[arena] = Kill(victim, arena.kill(victim))
+        exemptions.append(arena.exempt(victim, since=killed[arena].at))
     wait_all(
         arenas,
         lambda arena: (
-            len(arena.first_reports(killed[arena][0], FAILED, killed[arena][1]))
+            len(arena.first_reports(killed[arena].victim, FAILED, killed[arena].at))
             == len(arena.agents)
         ),
         "all members know of the failure",
@@ -82,13 +90,13 @@ def _one_round(arenas: Sequence[Arena], found: dict[str, Deaths]) -> None:
         arenas,
         lambda arena: (
             arena.is_converged()
-            and all(view[killed[arena][0]] == lifetimes[arena] for view in arena.views.values())
+            and all(view[killed[arena].victim] == lifetimes[arena] for view in arena.views.values())
         ),
         "all members see the restart",
         BACK_SECONDS,
     )
     for arena, exemption in zip(arenas, exemptions, strict=True):
-        victim = killed[arena][0]
+        victim = killed[arena].victim
         launched = arena.agents[victim].launched
         seen = [
             event.at
@@ -118,10 +126,8 @@ def report_false_positives(arenas: Sequence[Arena], since: float = 0.0) -> None:
     """Print the number of suspicions and failures of healthy members."""
     print()
     for arena in arenas:
-        suspected, failed = (
-            arena.false_positives(SUSPECTED, since),
-            arena.false_positives(FAILED, since),
-        )
+        suspected = arena.false_positives(SUSPECTED, since)
+        failed = arena.false_positives(FAILED, since)
         print(
             f"{arena.side.name}: false positives: {len(suspected)} suspicions,"
             f" {len(failed)} failures (events, counted at each observer)"

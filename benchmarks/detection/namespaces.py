@@ -114,14 +114,14 @@ class Network:
 
         The totals include the kernels' own traffic for TCP keepalive, ARP and IPv6.
         """
-        totals = [0, 0]
+        totals = {"tx_packets": 0, "tx_bytes": 0}
         for space in self._spaces:
-            for at, what in enumerate(("tx_packets", "tx_bytes")):
+            for what in totals:
                 path = f"/sys/class/net/eth0/statistics/{what}"
                 command = ["ip", "netns", "exec", space, "cat", path]
                 done = subprocess.run(command, check=True, capture_output=True, timeout=30)
-                totals[at] += int(done.stdout)
-        return totals[0], totals[1]
+                totals[what] += int(done.stdout)
+        return totals["tx_packets"], totals["tx_bytes"]
 
     def plug(self, host: int, *, connected: bool) -> None:
         """Set a host's link up or down."""

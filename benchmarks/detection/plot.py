@@ -8,8 +8,12 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-WIDTH, HEIGHT = 720, 420
-LEFT, TOP, RIGHT, BOTTOM = 60, 40, 20, 50
+WIDTH = 720
+HEIGHT = 420
+LEFT = 60
+TOP = 40
+RIGHT = 20
+BOTTOM = 50
 COLOURS = {"lan": "#1f6f8b", "fast": "#5b8c2a", "safe": "#8b6f1f", "memberlist": "#b3541e"}
 OTHER = "#555555"
 DASHES = ("", "7 4", "2 3", "9 3 2 3")
@@ -68,7 +72,8 @@ def _axes(end: float) -> list[str]:
             f'<line x1="{LEFT}" y1="{y}" x2="{WIDTH - RIGHT}" y2="{y}" stroke="#dddddd"/>',
             f'<text x="{LEFT - 8}" y="{y + 4}" text-anchor="end">{percent} %</text>',
         ]
-    step, bottom = max(1, math.ceil(end / 12)), HEIGHT - BOTTOM
+    step = max(1, math.ceil(end / 12))
+    bottom = HEIGHT - BOTTOM
     for second in range(0, math.floor(end) + 1, step):
         x = _x(second, end)
         parts += [
@@ -88,7 +93,8 @@ def _steps(samples: Sequence[float], end: float) -> str:
     points = [f"{_x(0.0, end)},{_y(0.0)}"]
     seen = sorted(sample for sample in samples if math.isfinite(sample))
     for number, sample in enumerate(seen):
-        before, after = number / len(samples), (number + 1) / len(samples)
+        before = number / len(samples)
+        after = (number + 1) / len(samples)
         points += [f"{_x(sample, end)},{_y(before)}", f"{_x(sample, end)},{_y(after)}"]
     points.append(f"{_x(end, end)},{_y(len(seen) / len(samples))}")
     return " ".join(points)

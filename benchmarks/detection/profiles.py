@@ -47,7 +47,8 @@ def changes_of(profile: str) -> dict[str, Any]:
     Raises:
         NoProfileError: This version has no such profile.
     """
-    wanted, base = config_of(profile, name="x"), Config.lan(name="x")
+    wanted = config_of(profile, name="x")
+    base = Config.lan(name="x")
     return {
         field.name: getattr(wanted, field.name)
         for field in attrs.fields(Config)

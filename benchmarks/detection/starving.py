@@ -40,10 +40,8 @@ def starve(
     pump_all(arenas, 3.0)
     rows = []
     for arena in arenas:
-        suspected, failed = (
-            arena.false_positives(SUSPECTED, began),
-            arena.false_positives(FAILED, began),
-        )
+        suspected = arena.false_positives(SUSPECTED, began)
+        failed = arena.false_positives(FAILED, began)
         late = [
             line["lateness"] for line in arena.fetch_statistics().values() if "lateness" in line
         ]

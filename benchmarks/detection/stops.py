@@ -25,7 +25,8 @@ def stop_all(
     """
     found: dict[float, dict[str, list[tuple[int, int, int]]]] = {}
     for seconds in stops:
-        results = found[seconds] = {arena.side.name: [] for arena in arenas}
+        results = {arena.side.name: [] for arena in arenas}
+        found[seconds] = results
         for number in range(times):
             stopped: dict[Arena, tuple[str, float]] = {}
             exemptions = []

@@ -25,7 +25,9 @@ class Application:
     """The commands that are the same for all contenders."""
 
     def __init__(self, stack):
-        self._stack, self._delays, self._expected = stack, [], None
+        self._stack = stack
+        self._delays = []
+        self._expected = None
         self._complete = self._event()
         self._tasks = []  # asyncio keeps only weak references to them
 
@@ -48,7 +50,8 @@ class Application:
 
     async def exchange(self, start, seconds, sends, size, expected):
         """Publish each (offset, topic) of ``sends``, and return the delays of what arrives."""
-        self._expected, filler = expected, bytes(size - SENT_AT.size)
+        self._expected = expected
+        filler = bytes(size - SENT_AT.size)
         self._complete = self._event()
         for offset, topic in sends:
             await self._sleep(max(start + offset - time.monotonic(), 0))
@@ -56,7 +59,8 @@ class Application:
         if len(self._delays) < expected:
             timeout = max(start + seconds - time.monotonic(), 0) + TIMEOUT_SECONDS
             await self._wait_complete(timeout)
-        delays, self._delays = self._delays, []
+        delays = self._delays
+        self._delays = []
         return delays
 
     async def compute(self, step):
@@ -70,7 +74,8 @@ class Application:
                 self._steps += 1
                 await self._sleep(0)
 
-        self._steps, self._is_computing = 0, True
+        self._steps = 0
+        self._is_computing = True
         self._start(work)
 
     async def progress(self, stop):
@@ -81,7 +86,8 @@ class Application:
 
     async def echo(self, count, size):
         """Make ``count`` calls, one at a time, and return their durations."""
-        request, durations = bytes(size), []
+        request = bytes(size)
+        durations = []
         for _ in range(count):
             began = time.monotonic()
             if len(await self._call(request)) != size:
@@ -101,7 +107,8 @@ class Ours(Application):
         async def respond(request):
             return request.payload
 
-        seeds, keyring = [address] if address else [], Keyring([bytes(range(32))])
+        seeds = [address] if address else []
+        keyring = Keyring([bytes(range(32))])
         opening = open_member(
             name=name, bind="127.0.0.1:0", join=seeds, keyring=keyring, **self._settings()
         )
@@ -133,7 +140,9 @@ class OursOnTrio(Ours):
     def __init__(self, stack):
         import trio
 
-        self._trio, self._event, self._sleep = trio, trio.Event, trio.sleep
+        self._trio = trio
+        self._event = trio.Event
+        self._sleep = trio.sleep
         super().__init__(stack)
 
     def _start(self, function, *arguments):

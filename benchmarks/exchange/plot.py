@@ -7,8 +7,12 @@ from collections.abc import Sequence
 
 import attrs
 
-WIDTH, HEIGHT = 720, 420
-LEFT, TOP, RIGHT, BOTTOM = 70, 30, 150, 50
+WIDTH = 720
+HEIGHT = 420
+LEFT = 70
+TOP = 30
+RIGHT = 150
+BOTTOM = 50
 ROUNDS = 20
 DECADES = 4
 """Number of decades on the y axis (1 to 0.0001). Smaller residues are drawn at the lower edge."""

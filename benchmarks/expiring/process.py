@@ -86,7 +86,8 @@ class Ours(Requests, everyday_process.Ours):
 class Redis(Requests, everyday_process.Redis):
     async def open(self, name, address):
         await super().open(name, address)
-        self._get, self._publish = self._client.get, self._set_and_publish
+        self._get = self._client.get
+        self._publish = self._set_and_publish
 
     async def watch(self):
         self._delays.clear()

@@ -10,7 +10,7 @@ import json
 import random
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 from common import harness  # noqa: F401  # makes the project importable
 
@@ -35,6 +35,14 @@ codec = NativeCodec()
 Datagrams: TypeAlias = Iterator[bytes]
 
 
+class Recorded(NamedTuple):
+    """A datagram that a member has sent, with both addresses."""
+
+    data: bytes
+    source: str
+    to: str
+
+
 class Plan:
     """Parameters from ``bench_floods.py``: target, kind, duration and source addresses."""
 
@@ -49,7 +57,7 @@ class Plan:
         self.sources = [f"127.1.0.{number + 1}" for number in range(values["hosts"])]
         lines = "".join(Path(path).read_text() for path in values["recorded"])
         rows = map(json.loads, lines.splitlines())
-        self.recorded = [(bytes.fromhex(data), source, to) for data, source, to in rows]
+        self.recorded = [Recorded(bytes.fromhex(data), source, to) for data, source, to in rows]
         self.rng = random.Random(values["seed"])
 
 

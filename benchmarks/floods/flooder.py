@@ -54,7 +54,10 @@ class Streams:
         self._open: dict[socket.socket, bytes] = {}
         self._hosts = itertools.cycle(plan.sources)
         self._next_trickle = 0.0
-        self.opened = self.closed = self.failed = self.most = 0
+        self.opened = 0
+        self.closed = 0
+        self.failed = 0
+        self.most = 0
 
     def step(self, timeout: float) -> None:
         """Open missing streams, drop closed streams, and send the bytes that are due."""
@@ -124,7 +127,7 @@ class Streams:
 def long_frame(plan: Plan) -> bytes:
     """Return an incomplete message: an encrypted preface, or the start of a frame."""
     if plan.is_sealed:
-        return b"\xe8" + plan.recorded[0][0][1:5] + plan.rng.randbytes(16) + bytes(200)
+        return b"\xe8" + plan.recorded[0].data[1:5] + plan.rng.randbytes(16) + bytes(200)
     return (1000).to_bytes(4, "big") + plan.rng.randbytes(200)
 
 
@@ -160,7 +163,8 @@ def main() -> None:
     udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     udp.bind((plan.sources[0], 0))
     udp.connect(plan.to)
-    sent = failed = 0
+    sent = 0
+    failed = 0
     next_step = 0.0
     print(json.dumps({"done": "ready"}), flush=True)
     sys.stdin.readline()

@@ -240,7 +240,9 @@ class Host:
             "pings": self._pings,
             "pings_lost": self._pings_lost,
         }
-        self._lateness, self._pings, self._pings_lost = [], [], 0
+        self._lateness = []
+        self._pings = []
+        self._pings_lost = 0
         return answer
 
     async def _tick(self) -> None:

@@ -19,15 +19,20 @@ class Worker:
     """The application at one member. It restarts with the same name and the same users."""
 
     def __init__(self, run, index):
-        self.run, self.index, self.name = run, index, f"m{index}"
+        self.run = run
+        self.index = index
+        self.name = f"m{index}"
         self.users = {kind: list(each[index]) for kind, each in run.script.users.items()}
-        self.lives, self.is_up = 0, False
+        self.lives = 0
+        self.is_up = False
 
     def log(self, kind, *details):
         self.run.events.append((self.run.now(), kind, (self.name, self.lives), *details))
 
     async def live(self, seeds, task_status):
-        run, self.ended, self.lives = self.run, trio.Event(), self.lives + 1
+        run = self.run
+        self.ended = trio.Event()
+        self.lives = self.lives + 1
         fixed = {
             "seed": hash((run.options.seed, self.index, self.lives)),
             "incarnation": 1000 * self.lives,
@@ -65,8 +70,13 @@ class Worker:
         await self.ended.wait()
 
     def begin(self):
-        cluster, workloads, start = self.cluster, self.run.script.workloads, self.nursery.start_soon
-        self.is_up, self.serial, self.groups, self.seats = True, count(), Counter(), {}
+        cluster = self.cluster
+        workloads = self.run.script.workloads
+        start = self.nursery.start_soon
+        self.is_up = True
+        self.serial = count()
+        self.groups = Counter()
+        self.seats = {}
         self.log("begin")
         start(self.watch_members)
         topics = [f"{each}/0" for each in ("cache", "fanout") if each in workloads]
@@ -97,7 +107,8 @@ class Worker:
             (self.messages.add if by > 0 else self.messages.discard)(topic)
 
     def move_chat(self, user, room):
-        before, self.users["chat"][user] = self.users["chat"][user], room
+        before = self.users["chat"][user]
+        self.users["chat"][user] = room
         if self.is_up:
             self.change(f"group/{room}", 1)
             self.change(f"group/{before}", -1)
@@ -125,7 +136,8 @@ class Worker:
             self.nursery.start_soon(self.sit, self.seats[user], f"room/{room}", who)
 
     async def sit(self, scope, room, who):
-        presence, seen = self.cluster.presence, set()
+        presence = self.cluster.presence
+        seen = set()
         with scope, contextlib.suppress(GossipError), presence.enter(room, who):
             self.log("enter", who)
             async for people in presence.changes(room):
@@ -155,7 +167,8 @@ class Worker:
 
     def call(self, key):
         async def call():
-            began, cluster = self.run.now(), self.cluster
+            began = self.run.now()
+            cluster = self.cluster
             try:
                 await (cluster.ask_owner(key, "echo") if key else cluster.ask_any("role", "echo"))
                 self.log("answer", began)

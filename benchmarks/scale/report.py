@@ -7,37 +7,61 @@ import sys
 from bisect import bisect_left
 from collections import Counter, defaultdict
 from itertools import pairwise
+from typing import NamedTuple
+
+import attrs
 
 from scale.script import SECONDS, Script
 
 
+class Event(NamedTuple):
+    """An entry of a worker's log."""
+
+    at: float
+    kind: str
+    details: list
+
+
+@attrs.define
+class Span:
+    """The time during which a member subscribed to a topic."""
+
+    since: float
+    until: float
+
+
 def check_topics(by_kind, delays, faults):
     """A message is owed to each subscription that existed then, and stayed for two more seconds."""
-    stops = {who: (at, is_graceful) for at, who, is_graceful in by_kind["stop"]}
-    crashed = {who for who, (_, is_graceful) in stops.items() if not is_graceful}
-    spans, received, last = defaultdict(dict), {}, {}
+    stopped_at = {who: at for at, who, _ in by_kind["stop"]}
+    crashed = {who for _, who, is_graceful in by_kind["stop"] if not is_graceful}
+    spans = defaultdict(dict)
+    received = {}
+    last = {}
     for at, who, topic in by_kind["add"]:
-        spans[topic].setdefault(who, []).append([at, stops.get(who, (math.inf,))[0]])
+        spans[topic].setdefault(who, []).append(Span(at, stopped_at.get(who, math.inf)))
     for at, who, topic in by_kind["discard"]:
-        next(each for each in reversed(spans[topic][who]) if each[0] <= at)[1] = at
+        latest = next(span for span in reversed(spans[topic][who]) if span.since <= at)
+        latest.until = at
     for at, who, _, sender, serial in by_kind["receive"]:
         faults["messages delivered twice"] += (who, sender, serial) in received
         faults["messages out of order"] += serial < last.get((who, sender), -1)
-        received[who, sender, serial], last[who, sender] = at, serial
+        received[who, sender, serial] = at
+        last[who, sender] = serial
     gaps = {(who, sender) for _, who, sender, _ in by_kind["gap"]}
     for _, _, sender, reason in by_kind["gap"]:
         faults[f"gaps ({reason}) without a crash"] += all(sender != name for name, _ in crashed)
     owed = 0
     for at, sender, topic, serial in by_kind["publish"]:
+        sender_name, _ = sender
         for who, each in spans[topic].items():
-            for since, until in each:
-                if since <= at < until - 2 and who != sender:
+            for span in each:
+                if span.since <= at < span.until - 2 and who != sender:
                     owed += 1
                     if (arrived := received.get((who, sender, serial))) is not None:
-                        delays["new topic" if at - since < 1 else "message"].append(
+                        delays["new topic" if at - span.since < 1 else "message"].append(
                             (at, arrived - at)
                         )
-                    elif (who, sender[0]) not in gaps:
+                    elif (who, sender_name) not in gaps:
                         faults["messages lost without a gap"] += 1
                     elif sender not in crashed:
                         faults["messages lost with a gap"] += 1
@@ -45,7 +69,8 @@ def check_topics(by_kind, delays, faults):
 
 
 def check_jobs(by_kind, delays, faults, workloads):
-    runners, since = Counter(), {}
+    runners = Counter()
+    since = {}
     for at, _, key, change in by_kind["run"]:
         runners[key] += change
         faults["jobs with two runners"] += runners[key] > 1
@@ -66,9 +91,11 @@ def check_jobs(by_kind, delays, faults, workloads):
 
 def report(size, workloads, options, parts):
     """Print the costs and delays of each phase, and return whether all promises were kept."""
-    by_kind, delays, faults = defaultdict(list), defaultdict(list), Counter()
-    events = sorted((each for part in parts for each in part[0]), key=lambda event: event[0])
-    for at, kind, *details in events:
+    by_kind = defaultdict(list)
+    delays = defaultdict(list)
+    faults = Counter()
+    events = [Event(at, kind, details) for part in parts for at, kind, *details in part.events]
+    for at, kind, details in sorted(events, key=lambda event: event.at):
         by_kind[kind].append((at, *details))
     owed = check_topics(by_kind, delays, faults)
     skipped = check_jobs(by_kind, delays, faults, workloads)
@@ -98,9 +125,9 @@ def report(size, workloads, options, parts):
         faults[f"calls failed ({text})"] += not any(0 <= at - crash < 5 for crash in crashes)
 
     name = "+".join(workloads)
-    starts = [costs["began"] for costs in parts[0][1].values()]
-    for number, phase in enumerate(parts[0][1]):
-        total = sum((Counter(part[1][phase]) for part in parts), Counter())
+    starts = [costs["began"] for costs in parts[0].costs.values()]
+    for number, phase in enumerate(parts[0].costs):
+        total = sum((Counter(part.costs[phase]) for part in parts), Counter())
         share = size * total["seconds"] / len(parts)
         texts = []
         for kind, each in sorted(delays.items()):
@@ -124,7 +151,7 @@ def report(size, workloads, options, parts):
     }
     lines = [f"{number} {what}" for what, number in totals.items() if number]
     lines += [f"FAILED: {number} {what}" for what, number in (+faults).items()]
-    warnings = sum((part[2] for part in parts), Counter())
+    warnings = sum((part.warnings for part in parts), Counter())
     lines += [f"logged {number} times: {text}" for text, number in warnings.most_common(4)]
     for line in lines:
         print(" " * 16 + line)

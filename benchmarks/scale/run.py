@@ -10,6 +10,7 @@ import sys
 import time
 import traceback
 from collections import Counter
+from typing import NamedTuple
 
 import trio
 
@@ -17,6 +18,14 @@ from scale.member import Worker
 from scale.script import PER_HOST, SECONDS, WAVE_SECONDS, WAVES, Script
 from trio_gossip import Address
 from trio_gossip.testing import GossipNetwork
+
+
+class Results(NamedTuple):
+    """What one process has recorded: events, the costs of each phase, and logged warnings."""
+
+    events: list[tuple]
+    costs: dict[str, dict[str, float]]
+    warnings: Counter[str]
 
 
 class Warnings(logging.Handler):
@@ -32,11 +41,15 @@ class Run:
     """The members of one process. It records events and costs, which `report` merges and checks."""
 
     def __init__(self, size, workloads, options, part=0, barrier=None):
-        self.size, self.options, self.barrier = size, options, barrier
+        self.size = size
+        self.options = options
+        self.barrier = barrier
         self.network = None if options.processes else GossipNetwork(options.seed)
         self.now = trio.current_time if self.network else time.monotonic
         self.script = Script(size, workloads, options)
-        self.events, self.costs, self.counts = [], {}, Counter()
+        self.events = []
+        self.costs = {}
+        self.counts = Counter()
         self.workers = {i: Worker(self, i) for i in range(part, size, options.processes or 1)}
 
     def address(self, index):
@@ -79,14 +92,17 @@ class Run:
         gc.freeze()
         if phase == "steady":
             gc.enable()
-        before, cpu, began = self.counts.copy(), time.process_time(), self.now()
+        before = self.counts.copy()
+        cpu = time.process_time()
+        began = self.now()
         seconds = self.options.idle if phase == "idle" else SECONDS.get(phase, self.options.seconds)
         if phase == "start" and {"jobs", "leases"}.intersection(self.script.workloads):
             seconds = 7.0  # a job that has never run may wait five seconds for its owner
         async with trio.open_nursery() as nursery:
             nursery.start_soon(trio.sleep, seconds)
             if phase == "start":
-                ramp, origin = self.options.ramp, trio.current_time()
+                ramp = self.options.ramp
+                origin = trio.current_time()
                 for index, worker in self.workers.items():  # the processes take turns
                     await trio.sleep_until(origin + ramp * index / self.size)
                     worker.begin()
@@ -140,7 +156,7 @@ def work(results, *arguments):
     try:
         run = Run(*arguments)
         start = run.network.run if run.network else trio.run
-        start(run.main, lambda events, costs: results.put((events, costs, warnings.seen)))
+        start(run.main, lambda events, costs: results.put(Results(events, costs, warnings.seen)))
     except BaseException:
         traceback.print_exc()
         results.put(None)

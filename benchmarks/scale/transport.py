@@ -10,7 +10,9 @@ from trio_gossip import transport as streams
 
 class CountedStream(trio.abc.HalfCloseableStream):
     def __init__(self, inner, owner):
-        self.inner, self.counts, self.open = inner, owner.counts, owner.open
+        self.inner = inner
+        self.counts = owner.counts
+        self.open = owner.open
         self.open.add(self)
 
     def _count(self, size):
@@ -49,7 +51,9 @@ class CountedStream(trio.abc.HalfCloseableStream):
 
 class CountedTransport(Transport):
     def __init__(self, inner, counts):
-        self.inner, self.counts, self.open = inner, counts, set()
+        self.inner = inner
+        self.counts = counts
+        self.open = set()
 
     local_address = property(lambda self: self.inner.local_address)
     packet_limit = property(lambda self: self.inner.packet_limit)

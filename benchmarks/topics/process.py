@@ -30,8 +30,10 @@ class Tally:
     """The messages that a subscriber receives in one measurement."""
 
     def start(self, expected):
-        self._expected, self._gaps = expected, 0
-        self._payloads, self._times = [], []
+        self._expected = expected
+        self._gaps = 0
+        self._payloads = []
+        self._times = []
         self._complete = asyncio.Event()
 
     def add(self, payload):
@@ -141,7 +143,8 @@ async def publish(client, case, count, interval):
     """Publish the messages of a case, and return the start time."""
     names = TOPICS if case == "many" else TOPICS[:1]
     topics = [names[number % len(names)] for number in range(count)]
-    size, pause = (1, interval) if case == "single" else (BATCH, 0)
+    size = 1 if case == "single" else BATCH
+    pause = interval if case == "single" else 0
     began = time.monotonic()
     for start in range(0, count, size):
         await client.publish(topics[start : start + size], PAYLOAD.pack(time.monotonic()))
@@ -154,7 +157,8 @@ def report(value):
 
 
 async def main(kind, name, address):
-    client, tally = {"redis": Redis, "nats": Nats}.get(kind, Ours)(), Tally()
+    client = {"redis": Redis, "nats": Nats}.get(kind, Ours)()
+    tally = Tally()
     tally.start(0)
     async with AsyncExitStack() as stack:
         address = await client.connect(stack, kind, name, address)

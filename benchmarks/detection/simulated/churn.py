@@ -25,7 +25,8 @@ def churn(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
         churn_counts: Counter[str] = Counter()
         _keep_churning(world, impaired, churn_counts)
         ends = world.now + CHURN_SECONDS
-        episodes = deaths = 0
+        episodes = 0
+        deaths = 0
         while world.now < ends:
             began = world.now
             if mode == "io":
@@ -36,14 +37,16 @@ def churn(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
             episodes += len(impaired)
             deaths += sum(world.was_declared(name, began) for name in impaired)
         found = world.tally()
-        found.sick_episodes, found.sick_deaths = episodes, deaths
+        found.sick_episodes = episodes
+        found.sick_deaths = deaths
         found.counts += churn_counts
         yield f"N={nodes} joins and goodbyes, {len(impaired)} under {mode}", found
 
 
 def _keep_churning(world: World, impaired: list[str], churn_counts: Counter[str]) -> None:
     """Every few seconds, add a new member or make a previously added member leave."""
-    simulation, guests = world.simulation, []
+    simulation = world.simulation
+    guests = []
     names = iter(f"guest{number:04}" for number in range(10_000))
 
     def step() -> None:

@@ -36,7 +36,8 @@ def liar(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
     world.pause([victim], PAUSE_SECONDS)
     world.run(2 * PAUSE_SECONDS)
     found = world.tally()
-    found.sick_episodes, found.sick_deaths = 1, int(world.was_declared(victim, began))
+    found.sick_episodes = 1
+    found.sick_deaths = int(world.was_declared(victim, began))
     yield f"N={nodes} a liar accuses one paused for {PAUSE_SECONDS:g} s", found
 
     world = World(profile, seed, nodes)
@@ -51,7 +52,9 @@ def liar(profile: str, seed: int, nodes: int) -> Iterator[tuple[str, Tally]]:
 
 def _accuse(world: World, victim: str | None) -> None:
     """Start sending forged suspicions of ``victim``, or of random members if it is None."""
-    codec, simulation, first = NativeCodec(), world.simulation, world.names[0]
+    codec = NativeCodec()
+    simulation = world.simulation
+    first = world.names[0]
     source = simulation.processes[first].address
 
     def step() -> None:

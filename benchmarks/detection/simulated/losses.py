@@ -84,7 +84,8 @@ def _next_burst(world: World, names: list[str], every: float, mean: float) -> No
     pairs = [
         pair for pair in world.pairs(names) if not (len(names) > 1 and inside.issuperset(pair))
     ]
-    links, rng = world.simulation.links, world.rng
+    links = world.simulation.links
+    rng = world.rng
 
     def start() -> None:
         links.cut(pairs)

@@ -49,7 +49,8 @@ class Tally:
 
     def __iadd__(self, other: Self) -> Self:
         for field in attrs.fields(Tally):
-            mine, theirs = getattr(self, field.name), getattr(other, field.name)
+            mine = getattr(self, field.name)
+            theirs = getattr(other, field.name)
             if isinstance(mine, dict) and not isinstance(mine, Counter):
                 for key, values in theirs.items():
                     mine[key] = [*mine.get(key, []), *values]

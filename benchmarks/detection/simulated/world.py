@@ -88,7 +88,7 @@ class World:
     def start_measuring(self) -> None:
         """Start measuring, and discard the verdicts from the cluster's start-up."""
         self._began = self.simulation.now
-        self._before = self._traffic()
+        self._packets_before, self._bytes_before = self._traffic()
         self._node_seconds = 0.0
         self.watch.suspected.clear()
         self.watch.failed.clear()
@@ -99,7 +99,8 @@ class World:
 
     def run(self, seconds: float) -> None:
         """Advance virtual time by ``seconds``."""
-        began, members = self.now, len(self.simulation.processes)
+        began = self.now
+        members = len(self.simulation.processes)
         self.simulation.run(seconds)
         self._node_seconds += members * (self.now - began)
 
@@ -113,8 +114,8 @@ class World:
             false_both=sum(verdict.observer in healthy for verdict in false),
             false_subjects=len({verdict.subject for verdict in false}),
             suspicions=len(self.watch.suspected),
-            packets=packets - self._before[0],
-            bytes=size - self._before[1],
+            packets=packets - self._packets_before,
+            bytes=size - self._bytes_before,
             node_seconds=self._node_seconds,
             runs=1,
         )
@@ -138,7 +139,8 @@ class World:
 
     def watch_deaths(self, victims: Iterable[str], tally: Tally) -> None:
         """Run until all others know that ``victims`` have just failed, and record the times."""
-        died, victims = self.now, list(victims)
+        died = self.now
+        victims = list(victims)
         gone = set(victims)
         others = [name for name in self.names if name not in gone and self._is_up(name)]
         waiting = {victim: set(others) for victim in victims}
