@@ -13,3 +13,17 @@ def test_the_docstring_of_each_package_names_only_existing_files():
     named = re.findall(r"``([\w/]+\.py)``", " ".join(filter(None, docstrings)))
     assert len(named) > 50
     assert not [name for name in named if not any(file.endswith(f"/{name}") for file in files)]
+
+
+def test_the_map_of_the_runtime_lists_each_module_and_package_once():
+    folder = ROOT / "trio_gossip/_runtime"
+    present = set()
+    for path in project_files(folder, ".py"):
+        name, slash, _ = path.relative_to(folder).as_posix().partition("/")
+        present.add(name + slash)
+    present.remove("__init__.py")
+
+    listed = re.findall(r"\* ``(\S+)``:", (folder / "__init__.py").read_text())
+    assert sorted(listed) == sorted(present), (
+        "give each module and package one entry in trio_gossip/_runtime/__init__.py"
+    )

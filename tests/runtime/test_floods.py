@@ -14,7 +14,7 @@ from tests.runtime.world import address_of, host_of, seed_of, state_at, until
 from tests.runtime.wrapping import WrappedTransport
 from trio_gossip import Address, MemberFailed, MemberState, MemberSuspected, Packet
 from trio_gossip._model.members import VERSIONS_DEFAULT
-from trio_gossip._runtime.driver import DRAIN_SECONDS
+from trio_gossip._runtime.driver import RECEIVE_SECONDS
 from trio_gossip._runtime.inbound import INBOUND_MAX
 from trio_gossip._runtime.messages.receiver import IDLE_SECONDS
 from trio_gossip.codec.messages import Alive
@@ -58,7 +58,7 @@ async def test_draining_a_flood_does_not_itself_make_timers_late(world, seconds)
     transport.seconds = 0.0
     statistics = a.statistics().engine
     assert statistics.counters["packet_cbor"] > 50
-    assert statistics.lateness_max <= DRAIN_SECONDS + seconds + 0.01
+    assert statistics.lateness_max <= RECEIVE_SECONDS + seconds + 0.01
     assert statistics.stalls == 0
     assert a.health_score == 0
     assert [alarm for alarm in alarms if alarm.member.name in MEMBERS] == []
