@@ -265,16 +265,6 @@ def test_an_intermediary_without_stream_pings_nacks_in_time():
 # -- limits on requesters, timing and concurrency ---------------------------------------
 
 
-def relaying():
-    bench = Bench()
-    bench.know("asker", "target")
-    bench.clear()
-    request = IndirectPing(99, "target", address_of("target"), "asker", 500)
-    bench.receive("asker", request)
-    [ping] = bench.messages(Ping, to="target")
-    return bench, ping
-
-
 def test_an_intermediary_pings_only_members_at_their_known_address():
     bench = Bench()
     bench.know("asker", "target")

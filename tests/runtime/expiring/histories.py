@@ -350,7 +350,9 @@ class History:
         with self.network.isolate(one.host):
             if self.rng.random() < 0.3:
                 self.seen.add("long split")
-                await until(lambda: len(other.member.members()) < len(self.workers))
+                await self.expect(
+                    "stuck", "a failure", lambda: len(other.member.members()) < len(self.workers)
+                )
             for _ in range(2):
                 writes += [*await self.write(one), *await self.write(other)]
                 self.skip()
@@ -387,7 +389,7 @@ class History:
         self.stores |= dict.fromkeys(others, f"{next(self._numbers)}.db")
         self.network.lock_store(first).end_after(self.rng.uniform(0.1, 1.5))
         seed = self.launch(first)
-        await until(lambda: seed.member)
+        await self.expect("stuck", "the seed", lambda: seed.member)
         with self.network.slow((0.001, 0.03)):
             for host in others:
                 self.launch(host, [seed])

@@ -332,8 +332,8 @@ class History:
             fault.end_after(6.0)
         wrong = self.launch(app, host, key=WRONG_KEY)
         await self.opened(wrong)
-        await until(lambda: all(each.trouble == "refused" for each in wrong), 20.0)
-        if self.rng.random() < 0.5:
+        are_refused = await until(lambda: all(each.trouble == "refused" for each in wrong), 20.0)
+        if are_refused and self.rng.random() < 0.5:  # a timeout goes straight to the checks
             others = [each for each in self.of(app) if each not in wrong]
             await self.stop(others)
             await trio.sleep(self.rng.uniform(1.0, 15.0))

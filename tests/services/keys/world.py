@@ -2,11 +2,7 @@
 
 from tests.services.hosts import Hosts
 from trio_gossip.services._keys.service import KeyCommand, Keys
-from trio_gossip.services._keys.wire import (
-    KeyOperation,
-    KeyPhase,
-    decode_request_untrusted,
-)
+from trio_gossip.services._keys.wire import KeyOperation
 
 OLD, NEW, OTHER = b"o" * 16, b"n" * 16, b"x" * 16
 """Three secret keys."""
@@ -115,15 +111,6 @@ class KeyWorld(Hosts):
 
     def error(self, token):
         return self.results[token][1]
-
-    @property
-    def next_request(self):
-        return decode_request_untrusted(self.letters[0].payload)
-
-    def settle_checks(self):
-        """Deliver the requests of the check phase, and stop before the next phase."""
-        while self.next_request.phase is KeyPhase.CHECK:
-            self.deliver()
 
     def rings_are(self, *secrets):
         """Return whether all keyrings hold exactly these keys, with the first as primary."""

@@ -27,7 +27,7 @@ from trio_gossip import (
 )
 from trio_gossip.testing import AsyncioNetwork, GossipNetwork, Trace
 from trio_gossip.testing.kit import processes
-from trio_gossip.testing.kit.folding import FIRST_OF_SHAPE, LAST_OF_CHAPTER, folded_lines
+from trio_gossip.testing.kit.folding import FIRST_OF_SHAPE, LAST_OF_CHAPTER, fold
 from trio_gossip.testing.kit.report import STORY_LINES, failure_report
 from trio_gossip.testing.kit.story import WRITES_CHECKED
 
@@ -520,7 +520,8 @@ def test_folding_keeps_the_first_lines_each_new_one_and_those_before_a_fault():
     before[50] = write(50, "flag")
     before[60] = write(60, "seen/60", "b")
     after = [write(101, "seen/101")]
-    lines = folded_lines([*before, (100.0, "fault", "a", "", "crash"), *after])
+    story = [*before, (100.0, "fault", "a", "", "crash"), *after]
+    lines = [line.text for line in fold(story)]
     times = [line.split()[0].partition(".0")[0] for line in lines]
     first = map(str, range(FIRST_OF_SHAPE))
     last = map(str, range(100 - LAST_OF_CHAPTER, 102))
@@ -531,7 +532,7 @@ def test_folding_keeps_the_first_lines_each_new_one_and_those_before_a_fault():
 def test_folding_tells_members_apart_whose_names_differ_by_a_number():
     calls = [(0.0, "call", "a", "", "calls 'get' on web-1")] * 100
     calls[50] = (0.0, "call", "a", "", "calls 'get' on web-2")
-    assert sum(line.endswith("web-2") for line in folded_lines(calls)) == 1
+    assert sum(line.text.endswith("web-2") for line in fold(calls)) == 1
 
 
 async def test_the_report_shows_the_end_of_a_long_story_and_then_the_packets(gossip_network):

@@ -54,11 +54,6 @@ def fold(story: Iterable[Record]) -> list[Line]:
     return lines
 
 
-def folded_lines(story: Iterable[Record]) -> list[str]:
-    """Return the text of each line of the folded story."""
-    return [line.text for line in fold(story)]
-
-
 def _shown(record: Record) -> Line:
     return Line(line_of(record), [record])
 
