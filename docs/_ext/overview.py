@@ -121,7 +121,11 @@ def overview() -> str:
         for group, names in groups.items():
             lines += _definition(group, ", ".join(_link(name) for name, _ in take(names)))
     if methods:
-        raise ValueError(f"the summary lacks these methods of Cluster: {', '.join(methods)}")
+        missing = ", ".join(methods)
+        raise ValueError(
+            f"the summary lacks these methods of Cluster: {missing}; "
+            "add them to PARTS or OTHER_PARTS in docs/_ext/overview.py, and run that file"
+        )
     lines += [*_heading("JSON and text variants"), *_variants()]
     lines += ["", "", ".. _exception-tree:", "", "Exceptions", "----------", ""]
     lines += [*_tree(api.GossipError, 0), *_tree(api.KeyringError, 0)]

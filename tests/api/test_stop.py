@@ -131,7 +131,10 @@ def scene(nursery):
 
 
 def test_the_table_has_every_public_wait():
-    assert set(WAITS) == list_public_waits()
+    assert set(WAITS) == list_public_waits(), (
+        "in tests/api/waits.py, give each method that waits a call in WAITS, "
+        "or list it in RETURN_AT_ONCE if it cannot wait"
+    )
 
 
 async def find_late_waits(scene, *, owner, how, names, begin, is_cut=False):

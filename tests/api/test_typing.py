@@ -9,9 +9,8 @@ from trio_gossip._model.config.changes import ConfigChanges
 def test_the_profiles_take_every_setting_with_its_type():
     fields = {field.name: field.type for field in attrs.fields(Config)}
     assert fields.pop("name") == "str"
-    assert {
-        name: each.__forward_arg__ for name, each in ConfigChanges.__annotations__.items()
-    } == fields
+    typed = {name: hint.__forward_arg__ for name, hint in ConfigChanges.__annotations__.items()}
+    assert typed == fields, "repeat each field's annotation in trio_gossip/_model/config/changes.py"
 
 
 def test_the_repr_of_a_state_change_truncates_a_long_value():

@@ -1,4 +1,4 @@
-"""The built API reference marks async functions and keyword-only arguments."""
+"""The API reference is complete, and marks async functions and keyword-only arguments."""
 
 import html
 import re
@@ -7,10 +7,26 @@ import sys
 
 import pytest
 
-from tests.project.files import ROOT
+from tests.project.files import project_files
+from tests.project.pages import DOCS, load
+from trio_gossip import Cluster
 
-DOCS = ROOT / "docs"
 PAGES = ("reference/api/member.rst", "reference/api/membership.rst", "reference/api/calls.rst")
+
+
+def test_the_api_overview_page_matches_the_code():
+    generator = load("_ext", "overview")
+    assert generator.PAGE.read_text() == generator.overview(), "run python docs/_ext/overview.py"
+
+
+def test_each_method_and_property_of_cluster_is_on_the_page_of_a_topic():
+    text = "".join(path.read_text() for path in project_files(DOCS / "reference/api", ".rst"))
+    described = set(re.findall(r"\.\. auto(?:method|property|attribute):: (\w+)", text))
+    (beside_the_class,) = re.findall(r"autoclass:: \S*\bCluster\b.*\n +:members: (.+)", text)
+    described.update(beside_the_class.split(", "))
+    public = {name for name in dir(Cluster) if not name.startswith("_")}
+    missing = public - described
+    assert not missing, f"add {missing} to the page of its topic in docs/reference/api"
 
 
 @pytest.mark.long

@@ -12,6 +12,7 @@ from trio_gossip._bootstrap.options.table import OPTIONS
 
 SOURCE = "A = 1\nB = 2\nclass C:\n    @property\n    def d(self): ...\n"
 LIMITS = DOCS / "reference/all_limits.md"
+REGENERATE = "run python -m tests.project.copies"
 PARSES_THE_SOURCE = (pytest.mark.long, pytest.mark.lint)
 
 as_markdown = load("_ext", "docstrings").as_markdown
@@ -26,7 +27,7 @@ def test_each_copy_equals_its_source(page):
     text = page.read_text("utf-8")
     current = with_current_copies(page, text)
     # pytest is slow to explain the difference between two long strings.
-    assert text.split("\n") == current.split("\n"), "run python -m tests.project.copies"
+    assert text.split("\n") == current.split("\n"), REGENERATE
 
 
 @pytest.mark.parametrize(
@@ -40,7 +41,7 @@ def test_each_copy_equals_its_source(page):
 def test_an_outdated_copy_is_noticed(name, copied):
     page = DOCS / name
     outdated = page.read_text().replace(copied, copied.upper())
-    assert outdated != with_current_copies(page, outdated) == page.read_text()
+    assert outdated != with_current_copies(page, outdated) == page.read_text(), REGENERATE
 
 
 def test_no_copy_escapes_the_check_by_a_misspelled_comment():
@@ -96,7 +97,7 @@ def test_each_variable_has_a_row():
 def test_each_setting_has_a_default_and_a_meaning():
     _header, *rows = TABLES["settings"]()
     described = {name.strip("`") for name, default, _, meaning in rows if default and meaning}
-    assert described == set(attrs.fields_dict(Config))
+    assert described == set(attrs.fields_dict(Config)), "give each field of Config a docstring"
 
 
 def test_a_setting_names_only_the_profiles_that_change_it():

@@ -241,7 +241,7 @@ def test_every_limit_in_the_code_belongs_to_one_table_of_the_limits_page():
 def test_every_limit_in_the_code_has_a_value_and_a_description():
     for name, meaning in bounds.limits().items():
         assert bounds.bound(name)[1]
-        assert meaning, name
+        assert meaning, f"give {name} a docstring that says what happens at the limit"
 
 
 @pytest.mark.long
@@ -265,7 +265,7 @@ def test_the_limits_page_omits_only_caches_and_internal_timers():
     caches = {f"{module}.{name}" for module, name in bounds.caches()}
     assert set(bounds.limits()) - rows == caches | bounds.INTERNAL_TIMERS
     for name in rows:
-        assert bounds.documented()[name]
+        assert bounds.documented()[name], f"give {name} a docstring"
 
 
 def test_no_page_or_counter_names_an_internal_timer():
@@ -350,6 +350,13 @@ def counter_descriptions() -> dict[str, str]:
     return found
 
 
+def assert_described(counters: set[str]) -> None:
+    missing = counters - set(counter_descriptions())
+    assert not missing, (
+        f"describe {missing} in docs/counters.toml, and run python -m tests.project.copies"
+    )
+
+
 @pytest.mark.long
 @pytest.mark.lint
 def test_every_counter_in_the_pages_exists_in_the_code():
@@ -357,7 +364,7 @@ def test_every_counter_in_the_pages_exists_in_the_code():
     named = set(re.findall(r"\[`([^`]+)`\]\([\w./]*#counters\)", text))
     assert named
     for name in named | set(counter_descriptions()):
-        assert bounds.is_counter(name), name
+        assert bounds.is_counter(name), f"count {name} by a literal name, or remove it from docs/"
 
 
 @pytest.mark.long
@@ -365,8 +372,10 @@ def test_every_counter_in_the_pages_exists_in_the_code():
 def test_every_engine_counter_is_described_on_the_limits_page():
     plain = {name for name in bounds.counters() if "{}" not in name}
     assert plain, "no counters were found in the code"
-    assert plain <= set(counter_descriptions())
-    assert set(re.findall(r"table of counters: (\w+)", LIMITS)) == set(bounds.meanings())
+    assert_described(plain)
+    assert set(re.findall(r"table of counters: (\w+)", LIMITS)) == set(bounds.meanings()), (
+        "give each theme of docs/counters.toml a table in docs/reference/all_limits.md"
+    )
 
 
 @pytest.mark.long
@@ -381,7 +390,7 @@ def test_every_counter_named_after_a_failure_reason_has_a_description():
         expected |= {f"dial_{failure.value}", f"lifeline_{failure.value}"}
     ours = set(RefusalReason) - {RefusalReason.UNKNOWN}  # only a peer can send UNKNOWN
     expected |= {f"exchange_refused_{reason.name.lower()}" for reason in ours}
-    assert expected <= set(counter_descriptions())
+    assert_described(expected)
 
 
 @pytest.mark.long

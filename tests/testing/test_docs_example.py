@@ -34,10 +34,6 @@ def shown(name: str) -> str:
     return (ROOT / "docs" / "testing" / "output" / f"{name}.txt").read_text()
 
 
-def test_the_api_overview_page_matches_the_code():
-    assert outputs.PAGE.read_text() == outputs.overview(), REGENERATE
-
-
 @pytest.mark.long
 def test_the_fixed_example_passes_all_of_its_tests():
     assert "5 passed" in outputs.tests("CAREFUL").splitlines()

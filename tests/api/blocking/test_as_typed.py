@@ -31,6 +31,7 @@ def test_exactly_the_async_methods_are_coroutine_functions_on_asyncio():
         for public, proxy in ((Cluster, cluster), (ClusterKeys, cluster.keys)):
             for name, method in inspect.getmembers(public, inspect.isfunction):
                 if not name.startswith("_"):
+                    assert hasattr(proxy, name), f"add {name} to _api/blocking/proxies.py"
                     is_async = inspect.iscoroutinefunction(getattr(proxy, name))
                     assert is_async == inspect.iscoroutinefunction(method), name
 

@@ -110,6 +110,7 @@ def test_a_member_on_asyncio_describes_itself_as_a_cluster():
             assert isinstance(cluster, Cluster)
             for name, method in inspect.getmembers(Cluster, inspect.isfunction):
                 if not name.startswith("_"):
+                    assert hasattr(cluster, name), f"add {name} to _api/blocking/proxies.py"
                     assert inspect.unwrap(getattr(cluster, name)) is inspect.unwrap(method)
                     assert getattr(cluster, name).__doc__ == method.__doc__
 
