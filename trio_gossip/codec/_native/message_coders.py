@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container
 from functools import lru_cache
-from typing import Any, Final
+from typing import Any, ClassVar, Final, Protocol
 
 import attrs
 from cbor2 import dumps
@@ -63,6 +63,12 @@ least recently used message is evicted, and decoded again when needed.
 """
 
 
+class _KnownMessage(Protocol):
+    """A message whose class has a code. That is every message but ``Unknown``."""
+
+    code: ClassVar[int]
+
+
 @attrs.frozen
 class MessageCoder:
     """The wire format of one type of message.
@@ -71,7 +77,7 @@ class MessageCoder:
         lengths: The numbers of items that the message's array may have, including the code.
     """
 
-    kind: type[Message]
+    kind: type[_KnownMessage]
     encode: Callable[[Any], bytes]
     decode: Callable[[list[Any]], Message]
     lengths: Container[int]
@@ -452,5 +458,7 @@ _CODER_BY_CODE: Final = _index_by_code()
 a dictionary, and a ``match`` statement would take four times as long to reach the tenth case.
 """
 
-MESSAGE_ENCODERS: Final = {coder.kind: coder.encode for coder in _CODERS}
+MESSAGE_ENCODERS: Final[dict[type, Callable[[Any], bytes]]] = {
+    coder.kind: coder.encode for coder in _CODERS
+}
 """The encoder of each message, by class."""
