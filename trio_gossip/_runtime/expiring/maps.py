@@ -1,7 +1,5 @@
 """The operations on a member's expiring maps."""
 
-# pyright: reportPrivateUsage=false
-
 from __future__ import annotations
 
 import math
@@ -180,7 +178,7 @@ class ExpiringMaps:
             shown = self._replica.shown_in(name)
         changes = self._watchers.add(name, prefix, ())
         for writer, key, value in _live_items(shown, name, prefix, now_ms=0):
-            changes.publish(("", key), StateChange(writer, key, value)._in_map(name))
+            changes.publish(("", key), StateChange(writer, key, value)._in_map(name))  # pyright: ignore[reportPrivateUsage] - private to the package
         return changes
 
     def _publish(self, changed: Changed) -> None:
@@ -195,7 +193,7 @@ class ExpiringMaps:
             name, _, key = slot.partition("\0")
             row = after or before  # an expiry or a deletion names the writer of the last value
             assert row is not None
-            change = StateChange(writer_of(row), key, value)._in_map(name)
+            change = StateChange(writer_of(row), key, value)._in_map(name)  # pyright: ignore[reportPrivateUsage] - private to the package
             self._watchers.deliver(name, ("", key), change)
             if observer is not None:
                 observer.key_changed(name, key, writer_of(row), is_gone=value is None)
