@@ -12,6 +12,11 @@ from typing import Final
 _OTHER_KEYS: Final = "other keys still admit to the cluster: "
 """Commands recognize the warning by these words, so they must not change."""
 
+UNKNOWN_KEY_WARNING: Final = (
+    "this member knew no key with that ID; check the ID, unless you are repeating a removal"
+)
+"""Commands recognize this warning by its whole text."""
+
 
 def grace_warning(seconds: float) -> str:
     """Say until when a removed key admits, given the rest of its grace period on this member."""
@@ -31,7 +36,10 @@ def other_keys_warning(key_ids: list[str]) -> str:
     return f"{_OTHER_KEYS}{' '.join(key_ids)}; {advice}"
 
 
-def split_other_keys_warning(text: str) -> tuple[str, str]:
-    """Return a row's text without the warning of other keys, and that warning or an empty text."""
-    before, start, rest = text.partition(_OTHER_KEYS)
-    return before.removesuffix("; "), start + rest
+def split_leak_warning(text: str) -> tuple[str, str]:
+    """Return a row's text without the warning of ``--leaked``, and that warning, if any."""
+    for first_words in (_OTHER_KEYS, UNKNOWN_KEY_WARNING):
+        before, found, rest = text.partition(first_words)
+        if found:
+            return before.removesuffix("; "), found + rest
+    return text, ""

@@ -2,17 +2,24 @@
 
 import os
 import re
+import shlex
 import signal
 
 import pytest
 
-from tests.cli.processes import agent, command
+from tests.cli.control.control_helpers import serving
+from tests.cli.processes import COMMAND, agent, command
+from trio_gossip._control.server import RequestError
 
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
 
 
 @pytest.mark.parametrize("prelude", ["", 'trap "" TERM;'], ids=["obeys", "ignores SIGTERM"])
-async def test_leave_returns_once_the_event_handler_has_ended(socket_folder, prelude):
+@pytest.mark.parametrize("agent_pid", ["", "0"], ids=["shell", "handler of another agent"])
+async def test_leave_returns_once_the_event_handler_has_ended(
+    socket_folder, monkeypatch, prelude, agent_pid
+):
+    monkeypatch.setenv("TRIO_GOSSIP_AGENT_PID", agent_pid)
     control = str(socket_folder / "a.sock")
     handler = f"sh -c '{prelude} echo $$ begins; exec sleep 600'"
     async with (
@@ -28,3 +35,38 @@ async def test_leave_returns_once_the_event_handler_has_ended(socket_folder, pre
         await a.event("left")
         assert await a.end() == 0
         assert a.errors.count(b"cut off") == 1
+
+
+async def test_an_event_handler_goes_on_after_its_own_leave(socket_folder):
+    control = str(socket_folder / "a.sock")
+    leave = shlex.join([*COMMAND, "leave", "--control", control])
+    # On a busy machine the handler may get SIGTERM, but only one that waits for itself is killed.
+    script = f"trap '' TERM; grep -q member_joined || exit 0; {leave} && echo cleaned up"
+    handler = shlex.join(["sh", "-c", script])
+    async with (
+        agent("a", "--control", control, "--on-event", handler) as (a, address),
+        agent("b", "--join", address),
+    ):
+        await a.event("left")
+        assert await a.end() == 0
+        assert b"leave acknowledged by" in a.errors
+        assert b"cleaned up" in a.errors
+
+
+@pytest.mark.parametrize(("is_older", "expected"), [(False, [["7"]]), (True, [["7"], []])])
+async def test_a_handler_repeats_its_leave_only_for_an_older_member(
+    socket_folder, monkeypatch, is_older, expected
+):
+    path = str(socket_folder / "socket")
+    requests = []
+
+    async def respond(_, arguments):
+        requests.append(arguments)
+        if is_older and arguments:
+            raise RequestError("this member knows no request 'leave' of this form")
+        return [("acked", 1)]
+
+    monkeypatch.setenv("TRIO_GOSSIP_AGENT_PID", "7")
+    async with serving(path, respond):
+        assert (await command("leave", "--control", path)).exit_code == 0
+    assert requests == expected

@@ -22,7 +22,7 @@ from trio_gossip import Cluster, MessageReceived, open_member
 from trio_gossip._control import locations
 from trio_gossip._runtime.readiness import Hold
 from trio_gossip.cli.commands import commands
-from trio_gossip.cli.control import choice, notices
+from trio_gossip.cli.control import choice
 
 SETTINGS = {
     # A busy machine must not make a live member suspect.
@@ -346,8 +346,8 @@ def test_each_command_has_a_comparison_or_a_reason():
 @pytest.mark.parametrize("condition", ["healthy", "suspect", "unready"])
 async def test_the_commands_agree_with_the_api(condition, socket_folder, monkeypatch):
     monkeypatch.setattr(locations, "folders", lambda: [socket_folder])
-    for module in (choice, notices):  # they go on without the status of a member that is slow
-        monkeypatch.setattr(module, "NAME_SECONDS", PATIENCE)
+    # The choice goes on without the status of a member that is slow.
+    monkeypatch.setattr(choice, "NAME_SECONDS", PATIENCE)
     async with open_scene(condition, socket_folder) as scene:
         for compare in COMPARISONS.values():
             with trio.fail_after(PATIENCE):

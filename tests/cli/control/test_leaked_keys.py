@@ -1,10 +1,19 @@
 """The warning of ``keys remove --leaked`` about other keys that still admit."""
 
+import json
+import sys
+from types import SimpleNamespace
+
 import pytest
 
 from tests.cli.processes import command
 from trio_gossip import open_member
-from trio_gossip._control.key_warnings import other_keys_warning, split_other_keys_warning
+from trio_gossip._control.key_warnings import (
+    UNKNOWN_KEY_WARNING,
+    other_keys_warning,
+    split_leak_warning,
+)
+from trio_gossip.cli.control import client
 from trio_gossip_transports import Key, Keyring
 
 pytestmark = pytest.mark.sockets
@@ -45,5 +54,26 @@ async def test_installed_keys_are_named_only_after_an_unknown_id(socket_folder):
 
 def test_the_members_own_warning_stays_in_its_row():
     warning = other_keys_warning(["0123abcd"])
-    assert split_other_keys_warning(f"not saved; {warning}") == ("not saved", warning)
-    assert split_other_keys_warning("not saved") == ("not saved", "")
+    assert split_leak_warning(f"not saved; {warning}") == ("not saved", warning)
+    assert split_leak_warning("not saved") == ("not saved", "")
+
+
+async def test_an_unknown_id_gets_a_warning_from_a_member_with_one_key(socket_folder):
+    path = str(socket_folder / "socket")
+    async with member(path, NEW):
+        done = await command("keys", "remove", "--leaked", "0123abcd", "--control", path)
+    assert done.exit_code == 0
+    assert done.stderr == f"warning: {UNKNOWN_KEY_WARNING}\n"
+    assert UNKNOWN_KEY_WARNING not in done.stdout
+
+
+async def test_json_on_a_terminal_holds_the_warning(socket_folder, monkeypatch):
+    path = str(socket_folder / "socket")
+    terminal = SimpleNamespace(isatty=lambda: True)
+    on_terminal = SimpleNamespace(platform=sys.platform, stdout=terminal, stderr=terminal)
+    monkeypatch.setattr(client, "sys", on_terminal)
+    async with member(path, NEW, OLD):
+        done = await command("keys", "remove", "--leaked", "0123abcd", "--json", "--control", path)
+    [row] = json.loads(done.stdout)["members"]
+    assert row["warning"] == other_keys_warning([OLD.fingerprint])
+    assert done.stderr == ""

@@ -6,6 +6,7 @@ from contextlib import AsyncExitStack
 from types import SimpleNamespace
 
 import pytest
+import trio
 
 from tests.cli.control.control_helpers import send_request, serving, wait_until
 from tests.cli.processes import assert_refused, command
@@ -257,3 +258,20 @@ async def test_an_argument_that_would_be_dropped_or_altered_is_refused(a, line, 
     done = await typed(line)
     assert (done.exit_code, done.stdout) == (2, "")
     assert reason in done.stderr
+
+
+async def test_a_member_that_is_slow_to_say_that_it_is_not_ready_gets_its_warning(socket_folder):
+    path = str(socket_folder / "socket")
+    pinged = trio.Event()  # a command that keeps waiting pings the member
+
+    async def respond(request, _):
+        if request == "ping":
+            pinged.set()
+        if request == "info":
+            await pinged.wait()
+            return rows_of({"is_ready": False, "cause": "loading"})
+        return ()
+
+    async with serving(path, respond):
+        done = await command("shared", "list", "--control", path)
+    assert "not ready (loading)" in done.stderr

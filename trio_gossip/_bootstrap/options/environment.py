@@ -18,7 +18,15 @@ if TYPE_CHECKING:
 
     from trio_gossip._bootstrap.options.option import Option
 
-OTHER_VARIABLES: Final = (f"{PREFIX}HTTP_TOKEN", f"{PREFIX}ASKER", f"{PREFIX}QUESTION")
+AGENT_PID_VARIABLE: Final = f"{PREFIX}AGENT_PID"
+"""The variable in which an ``--on-event`` command gets the process ID of its agent."""
+
+OTHER_VARIABLES: Final = (
+    f"{PREFIX}HTTP_TOKEN",
+    f"{PREFIX}ASKER",
+    f"{PREFIX}QUESTION",
+    AGENT_PID_VARIABLE,
+)
 """The variables that are not options: the web server's token, and those that the agent sets."""
 
 CONFIG_OPTION: Final = BY_NAME["config"]

@@ -2,18 +2,28 @@
 
 from __future__ import annotations
 
-import time
 from typing import TYPE_CHECKING
 
-from trio_gossip.cli.control.client import NAME_SECONDS, ask, info_at, warn
+import click
+
+from trio_gossip._control.wire import ControlWireError, tree_from
+from trio_gossip.cli.control.client import ask, iter_rows, warn
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
 
 def warn_if_unready(control: str, as_json: bool) -> None:
-    """Warn if a member says that it is not ready. One before version 0.12 never does."""
-    info = info_at(control, time.monotonic() + NAME_SECONDS)
+    """Warn if a member says that it is not ready. One before version 0.12 never does.
+
+    Raises:
+        BadInputError: No member responded.
+    """
+    try:
+        # Wait as long as for the result, since a member that loads its state may well be slow.
+        info = tree_from(iter_rows(control, "info"))
+    except (click.ClickException, ControlWireError):
+        return  # left to the command's own request
     if info.get("is_ready") is False:
         warn(
             f"the member is not ready ({info.get('cause')}), so the result may be incomplete or"
