@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from tests.web.live_page import ask
-from trio_gossip import ClusterStoppedError, open_member, start_member
+from trio_gossip import ClusterStoppedError, JoinError, open_member, start_member
 from trio_gossip.engine import Engine
 from trio_gossip.web._app import Site
 
@@ -107,3 +107,17 @@ async def test_the_value_that_caused_the_error_is_freed(world):
         await a.wait_member("nobody")
     gc.collect()
     assert values[0]() is None
+
+
+@pytest.mark.sockets
+def test_an_error_that_no_caller_gets_is_logged_with_its_text(caplog):
+    a = start_member(name="a", bind="127.0.0.1:0")
+    with (
+        start_member(name="b", bind="127.0.0.1:0") as b,
+        patch.object(Engine, "exchange_received", side_effect=RuntimeError("the cause")),
+        pytest.raises(JoinError),
+    ):
+        b.join([a.local.address])
+    with pytest.raises(RuntimeError, match="the cause"):
+        a.close()
+    assert "the cause" in caplog.text

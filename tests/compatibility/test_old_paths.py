@@ -153,3 +153,8 @@ def test_tls_statistics_take_the_arguments_of_released_versions():
     packets = TLSPacketStatistics(1, 2, {}, 3, 4, {}, 5, 6)
     statistics = TLSStatistics(1, 2, {}, {}, 3, 4, 5, packets, None)
     assert (packets.bytes_sent, packets.bytes_received, statistics.certificate_ends) == (0, 0, {})
+
+
+def test_the_old_path_of_the_codec_keeps_its_constants():
+    wire = importlib.import_module("trio_gossip.codec.wire")
+    assert {"CHUNK_BYTES", "CLAIMS_KEPT", "PACKET_BYTES_MAX", "PARTS_MAX"} <= set(vars(wire))
