@@ -32,6 +32,9 @@ class Text:
 
 DOUBLE = Call("double", Number, Number)
 REVERSE = Call("reverse", Text, str)
+ECHO = Call("echo", str, str)
+
+BURST_CALLS = 12
 
 
 def report(event, value=None):
@@ -46,6 +49,11 @@ async def double(number):
 async def reverse(request):
     report(f"reversed for {request.caller}", request.number)
     return request.text[::-1]
+
+
+async def echo(text):
+    report("echoed", text)
+    return text
 
 
 async def migrate():
@@ -119,6 +127,22 @@ async def make_large_calls(cluster, name, stop):
         await trio.sleep(0.1)
 
 
+async def make_bursts_of_calls(cluster, name, stop):
+    """Make several calls at once, because a call that is alone on its connection has no stamp."""
+
+    async def call(text):
+        assert await cluster.ask_any("role=web", ECHO, text, timeout=30) == text
+        report("call of a burst", text)
+
+    for burst in count():
+        async with trio.open_nursery() as calling:
+            for number in range(BURST_CALLS):
+                calling.start_soon(call, f"{name}/{burst}/{number}")
+        if stop.is_set():
+            return
+        await trio.sleep(0.1)
+
+
 async def report_end_of_readiness(cluster):
     while cluster.is_ready:  # no event announces the end of a lease
         await trio.sleep(0.05)
@@ -133,6 +157,7 @@ async def main(name, store, address, quorum, *seeds):
     async with open_member(name, address, **options) as cluster:
         cluster.answers(DOUBLE)(double)
         cluster.answers(REVERSE)(reverse)
+        cluster.answers(ECHO)(echo)
         await cluster.wait_ready()
         if hasattr(cluster, "replicate"):
             await replicate_names(cluster, name)
@@ -146,6 +171,7 @@ async def main(name, store, address, quorum, *seeds):
                 async with trio.open_nursery() as working:
                     working.start_soon(make_traffic, cluster, name, stop)
                     working.start_soon(make_large_calls, cluster, name, stop)
+                    working.start_soon(make_bursts_of_calls, cluster, name, stop)
                     await trio.to_thread.run_sync(sys.stdin.readline, abandon_on_cancel=True)
                     stop.set()
                 report("traffic ended")

@@ -146,7 +146,9 @@ def upgrade_and_roll_back(version, tmp_path, quorum=()):
 def check_that_each_call_ran_once(hosts):
     """Compare the responses that callers got with the runs that the handlers reported."""
     assert sorted(hosts.all("doubled")) == sorted(hosts.written(hosts.reports))
+    assert sorted(hosts.all("echoed")) == sorted(hosts.all("call of a burst"))
     for name, report in hosts.reports.items():
+        assert report["call of a burst"]
         assert sorted(hosts.all(f"reversed for {name}")) == report["large call"]
 
 
