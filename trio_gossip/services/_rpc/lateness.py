@@ -8,8 +8,9 @@ just before the handler would start:
 * That alone keeps the backlog one timeout long, so every call would start just in time and end too
   late. In an overload, the calls that have waited for over half their timeout are therefore *shed*.
 
-A caller that still waits sends either kind again. So a wrong verdict costs a round trip, but never
-the call, and unlike in gRPC the program sees no error. This module does no I/O and reads no clock.
+A caller that still waits sends either kind again. So a wrong verdict costs a round trip and the
+call's place in the queue, but unlike in gRPC it is no error. This module does no I/O and reads no
+clock.
 """
 
 from __future__ import annotations
