@@ -20,8 +20,7 @@ Parts (--only):
       On a busy machine one cluster may get better cores, so take several runs
       with --idle-seconds 60. The difference comes from the four packets that an
       idle member sends or receives per second, since each finds the CPU caches
-      cold. After 48 MB of other memory traffic, bare AES-GCM took 40 us,
-      encrypting 66 us, decrypting 84 us and decoding a ping 70 us (AMD EPYC).
+      cold.
   send: One process calls Cluster.send as fast as it can, and another counts
       what Cluster.events delivers, unencrypted and encrypted in turn. The two
       processes and the kernel share the cores; if other programs are running,
