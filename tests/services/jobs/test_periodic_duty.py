@@ -299,3 +299,26 @@ def test_a_runner_that_joined_during_an_outage_reports_the_periods_that_it_skips
     world.board.follow(world.duty.job)  # another member has kept the job on offer
     world.step()
     assert world.missed() == [(30, 90, LATE)]
+
+
+def test_an_old_step_from_another_store_does_not_hide_an_outage():
+    world = offered()
+    world.revoke()
+    hear_of_period(world, 10, PeriodStage.ENDED)
+    world.advance()
+    serial = hear_of_period(world, 20, PeriodStage.ENDED)
+    world.hear(epoch=serial, mark=world.record.mark, resume=90 * SECOND, counted=20 * SECOND)
+    world.resume()
+    world.step()
+    assert world.missed() == [(30, 90, LATE)]
+
+
+def test_a_standby_is_woken_to_time_a_step_after_a_set_back():
+    world = scheduled()
+    world.revoke()
+    world.board.release(world.duty.job)
+    world.notified.clear()
+    serial = hear_of_period(world, 110, PeriodStage.ENDED)
+    assert not world.notified
+    world.hear(epoch=serial, mark=world.record.mark, resume=900 * SECOND)
+    assert world.notified == {world.duty.job}

@@ -40,3 +40,9 @@ def test_a_peer_needs_no_relay_if_no_request_has_taken_one():
     world.run_for(1)
     world.service.news_untrusted(world.altered("b", is_request=False), "c")
     assert not world.needs_relay("b")
+
+
+def test_a_message_from_another_members_address_is_answered_through_that_relay():
+    world = Served("abc")
+    world.service.news_untrusted(world.message("b", "a"), "c")
+    assert next_hops(world) == ["c"]

@@ -105,6 +105,14 @@ def test_a_late_direct_response_does_not_show_that_a_peer_needs_no_relay():
     assert world.needs_relay("b")
 
 
+def test_a_late_direct_response_is_not_taken_for_that_of_the_relay():
+    world = changed(())
+    datagram, _, relayed = for_b(world.run_for(3.5 * RETRY))
+    assert relayed.route == RELAY
+    world.respond(datagram)
+    assert not world.needs_relay("b")
+
+
 def test_members_at_rest_notice_that_the_direct_route_has_recovered():
     world = changed({RELAY})
     world.run_for(1)

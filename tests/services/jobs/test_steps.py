@@ -50,3 +50,18 @@ def test_the_search_for_the_latest_period_ends_at_the_end_of_time():
             return super().after(time)
 
     assert Limited(SECOND).latest(0, TIME_MAX) > TIME_MAX - SECOND
+
+
+@pytest.mark.parametrize(
+    ("now", "resume", "action"),
+    [
+        pytest.param(135, 130, Action.RESUME, id="undone"),
+        pytest.param(125, 130, Action.RUN, id="only-one-period-is-due"),
+        pytest.param(135, 9000, Action.RUN, id="the-old-position-is-still-far-ahead"),
+    ],
+)
+def test_a_set_back_is_undone_only_after_a_gap_that_reaches_the_old_position(now, resume, action):
+    spec = JobSpec("job", schedule=Every(10 * SECOND))
+    mark = Mark(110 * SECOND, 1, PeriodStage.ENDED, 1)
+    record = JobRecord(counted=110 * SECOND, mark=mark, resume=resume * SECOND)
+    assert next_step(record, spec, now * SECOND, None).action is action

@@ -4,6 +4,7 @@ import pytest
 
 from tests.services.state.replicas import LATER, NOW, deliver_updates, made, shown
 from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip.services._state import own
 from trio_gossip.services._state.records import Outcome, Record, Scope
 from trio_gossip.services._state.wire import Announced
 
@@ -119,6 +120,24 @@ def test_a_full_member_does_not_tell_its_peers_that_a_rejected_value_is_deleted(
     assert peer.receive(rejected, now_ms=LATER) is Outcome.REJECTED
     assert peer.newer(rejected) is None
     assert not peer.newer(written(3, "other")).is_live
+
+
+def test_deletions_of_other_keys_do_not_evict_a_value_that_lacked_room(monkeypatch):
+    monkeypatch.setattr(own, "WAITING_MAX", 1)
+    waiting = written(2, "k")
+    peer = holding(written(1, "first"), waiting, written(3, "first", None), records=1)
+    assert peer.receive(waiting, now_ms=LATER) is Outcome.STORED
+
+
+def test_a_member_does_not_tell_its_peers_that_an_old_value_which_it_holds_is_deleted():
+    value = written(1, "k")
+    peer = holding(value, written(9, "horizon", None))
+    assert peer.newer(value) is None
+
+
+def test_a_late_tombstone_is_not_corrected_with_another():
+    peer = holding(written(9, "horizon", None))
+    assert peer.newer(written(1, "k", None)) is None
 
 
 def test_the_expiry_of_a_tombstone_spares_the_value_that_has_replaced_it():

@@ -104,6 +104,9 @@ def test_telling_a_member_of_its_two_processes_is_not_gossip() -> None:
         pytest.param([DEAD], ELSEWHERE, id="no-ping"),
         pytest.param([DEAD, Ping(1, "b", "a")], ELSEWHERE, id="ping-of-another-member"),
         pytest.param([DEAD, Ping(1, "c", "a"), HELD], ELSEWHERE, id="more-after-the-ping"),
+        pytest.param([HELD, Ping(1, "c", "a")], ELSEWHERE, id="no-verdict"),
+        pytest.param([DEAD, HELD], HOME, id="dead-and-alive"),
+        pytest.param([HELD, DEAD], HOME, id="alive-and-dead"),
         pytest.param([RESTARTED, HELD], ELSEWHERE, id="another-recipient"),
         pytest.param([HELD, HELD], HOME, id="one-process"),
         pytest.param(

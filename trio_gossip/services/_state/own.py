@@ -231,7 +231,7 @@ class OwnStore(Store):
     def _stop_waiting(self, record: Record, *, below: int) -> None:
         """Forget the rejected versions of a record's key that are less than ``below``."""
         if not self._waiting:
-            return  # the usual case, which needs no hash
+            return  # the usual case; this only saves the hash, since there is nothing to forget
         key_hash = self._key_hash(record)
         versions = self._waiting.pop(key_hash, range(0))
         if remaining := range(max(versions.start, below), versions.stop):
