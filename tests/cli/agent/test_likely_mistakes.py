@@ -1,9 +1,12 @@
 """A likely mistake in the agent's options gets one warning, and the agent still starts."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from tests.cli.processes import ANY_PORT, refusal, run, run_to_end
 from trio_gossip import open_member
+from trio_gossip._bootstrap.options import values
 
 BIND = 'bind = "127.0.0.1"\n'
 
@@ -81,6 +84,13 @@ def test_a_shell_operator_gets_a_warning_per_handler(agent_settings, caplog, com
 def test_a_quoted_shell_operator_gets_no_warning(agent_settings, caplog, command):
     agent_settings("--on-event", command)
     assert not caplog.messages
+
+
+def test_a_backslash_hides_no_shell_operator_on_windows(agent_settings, caplog, monkeypatch):
+    monkeypatch.setattr(values, "sys", SimpleNamespace(platform="win32"))
+    agent_settings("--on-event", r"echo C:\logs\>list")
+    (warning,) = caplog.messages
+    assert "without a shell, so '>' " in warning
 
 
 def test_an_overridden_handler_gets_no_warning(agent_settings, caplog):

@@ -77,3 +77,24 @@ async def test_json_on_a_terminal_holds_the_warning(socket_folder, monkeypatch):
     [row] = json.loads(done.stdout)["members"]
     assert row["warning"] == other_keys_warning([OLD.fingerprint])
     assert done.stderr == ""
+
+
+async def test_a_key_whose_grace_period_has_ended_counts_as_unknown(socket_folder):
+    path = str(socket_folder / "socket")
+    now = 0.0
+    keyring = Keyring([NEW, OLD, NEXT], grace=60, clock=lambda: now)
+    async with open_member(
+        "a", "127.0.0.1:0", keyring=keyring, control=path, leave_linger=0.0
+    ) as a:
+        await a.keys.remove(OLD.fingerprint)
+        now = 61.0
+        done = await command("keys", "remove", "--leaked", OLD.fingerprint, "--control", path)
+    assert done.stderr == f"warning: {other_keys_warning([NEXT.fingerprint])}\n"
+
+
+async def test_a_member_without_keys_says_so_when_asked_to_remove_one(socket_folder):
+    path = str(socket_folder / "socket")
+    async with open_member("a", "127.0.0.1:0", control=path, leave_linger=0.0):
+        removal = await command("keys", "remove", "--leaked", "0123abcd", "--control", path)
+        listing = await command("keys", "list", "--control", path)
+    assert (removal.exit_code, removal.stderr) == (1, listing.stderr)

@@ -54,6 +54,13 @@ def test_names_of_pods_fit_a_terminal_and_can_be_told_apart():
     assert lines[-1] == "2 of 3 members active; 1 failed"
 
 
+def test_without_metadata_its_column_takes_no_room_from_the_names():
+    view = {"members": [member(POD + "a")]}
+    title, line, *_ = member_lines(view)
+    assert title.split() == ["name", "address", "state"]
+    assert line in member_lines(view, width=len(line))
+
+
 def test_piped_output_has_one_line_per_member_with_its_full_name():
     _, line, _, _ = member_lines({"members": [member(POD + "a", "failed")]})
     assert line.startswith(f"{POD}a  ")

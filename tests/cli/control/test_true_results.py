@@ -207,6 +207,11 @@ async def test_a_removal_that_names_no_tag_gets_a_warning(a, name):
     assert "--remove NAME for each tag" in mistaken.stderr
 
 
+async def test_removing_an_absent_tag_with_a_plain_name_gets_no_warning(a):
+    done = await typed("tags --remove zone --control a")
+    assert (done.exit_code, done.stderr) == (0, "")
+
+
 async def test_only_a_shared_key_warns_that_member_has_no_effect(a):
     a.shared.set("k", b"v")
     done = await typed("shared get k --member b")
@@ -221,6 +226,16 @@ def test_a_terminal_gets_no_warning_amid_json(monkeypatch, capsys, as_json, prin
     monkeypatch.setattr(client, "sys", SimpleNamespace(stdout=terminal, stderr=terminal))
     client.warn("\x1b", as_json)
     assert capsys.readouterr().err == printed
+
+
+@pytest.mark.parametrize("redirected", ["stdout", "stderr"])
+def test_json_gets_its_warning_if_one_stream_is_redirected(monkeypatch, capsys, redirected):
+    terminal = SimpleNamespace(isatty=lambda: True)
+    streams = {"stdout": terminal, "stderr": terminal}
+    streams[redirected] = SimpleNamespace(isatty=lambda: False)
+    monkeypatch.setattr(client, "sys", SimpleNamespace(**streams))
+    client.warn("stale", as_json=True)
+    assert capsys.readouterr().err == "warning: stale\n"
 
 
 def test_formatting_the_status_does_not_change_it():
@@ -275,3 +290,40 @@ async def test_a_member_that_is_slow_to_say_that_it_is_not_ready_gets_its_warnin
     async with serving(path, respond):
         done = await command("shared", "list", "--control", path)
     assert "not ready (loading)" in done.stderr
+
+
+async def test_ask_does_not_deny_that_a_member_whose_call_failed_has_the_tag(path):
+    async def respond(*_):
+        return [("c", "c: the call failed")]
+
+    async with serving(path, respond):
+        done = await typed("ask greet --tag role=db")
+    assert (done.exit_code, done.stderr) == (1, "trio-gossip: c: the call failed\n")
+
+
+async def test_a_jobs_tag_is_not_guessed_if_the_jobs_cannot_be_listed(path):
+    requests = []
+
+    async def respond(request, _):
+        requests.append(request)
+        raise RequestError("no list of jobs")
+
+    async with serving(path, respond):
+        done = await typed("jobs forget report --tag dn=x,ou=y")
+    assert (done.exit_code, requests) == (1, ["jobs"])
+    assert "no list of jobs" in done.stderr
+
+
+async def test_a_member_that_has_left_is_not_chosen_even_if_it_reports_no_readiness(path):
+    def member(name, state):
+        async def respond(request, _):
+            if request == "info":
+                return rows_of({"member": {"name": name, "address": name, "state": state}})
+            if request == "members":
+                return [("a", "a", "left"), ("b", "b", "alive")]
+            raise RequestError(f"{name} was chosen")
+
+        return serving(path.with_name(f"{name}.sock"), respond)
+
+    async with member("a", "left"), member("b", "alive"):
+        assert "b was chosen" in (await typed("shared list")).stderr

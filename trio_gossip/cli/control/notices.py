@@ -35,7 +35,7 @@ def warn_if_unready(control: str, as_json: bool) -> None:
 def warn_of_odd_removals(control: str, as_json: bool, removed: Iterable[str]) -> None:
     """Warn if ``tags --remove`` got ``role=web`` or ``role,zone``, and no tag has that name."""
     odd_names = [name for name in removed if "=" in name or "," in name]
-    if not odd_names:
+    if not odd_names:  # only saves a request, since no name could be absent
         return
     present = {name for name, _ in ask(control, "tags").rows}
     if absent := [repr(name) for name in odd_names if name not in present]:

@@ -103,7 +103,7 @@ def decode_message(items: list[Any]) -> Message:
 
 
 def _encode_ping(ping: Ping) -> bytes:
-    if encoded := write_ping(ping):
+    if encoded := write_ping(ping):  # a fast path, which gives the same bytes as the code below
         return encoded
     reply_to = _pack_optional_address(ping.reply_to)
     items: list[object] = [Ping.code, ping.sequence, ping.target, ping.source, reply_to]
@@ -159,7 +159,7 @@ def _decode_indirect_ping(items: list[Any]) -> IndirectPing:
 
 
 def _encode_ack(ack: Ack) -> bytes:
-    if encoded := write_ack(ack):
+    if encoded := write_ack(ack):  # a fast path, which gives the same bytes as the code below
         return encoded
     items: list[object] = [Ack.code, ack.sequence, ack.payload]
     if ack.summary:
