@@ -1,5 +1,7 @@
 """An advertised host name is looked up again while the others cannot reach the member."""
 
+from unittest.mock import call, patch
+
 import pytest
 import trio
 
@@ -8,6 +10,7 @@ from tests.runtime.wrapping import WrappedTransport
 from trio_gossip import Address
 from trio_gossip._model.failures import Reached
 from trio_gossip.engine import Engine
+from trio_gossip.engine.outputs import Remark
 
 pytestmark = pytest.mark.long
 
@@ -203,3 +206,23 @@ async def test_a_second_firewall_does_not_confirm_a_wrong_address(gossip_network
             await network.run_for(open_seconds)
         await network.run_for(130)
         assert z.local.address.host == "z"
+
+
+async def test_an_advertised_ip_address_is_not_looked_up_again(world):
+    await world.cluster_of("ab")
+    transport = Named(world.network.transport(OWN))
+    stale = Address(STALE, 7946)
+    z = await world.start("z", transport=transport, advertise=stale)
+    await z.join([seed_of("a")])
+    with patch.object(transport, "resolve", wraps=transport.resolve) as resolve:
+        await trio.sleep(80)
+    assert call(stale) not in resolve.call_args_list
+
+
+async def test_other_warnings_of_the_engine_change_no_address(world):
+    _, z, names = await start(world, [OWN])
+    names.hosts = [STALE]
+    for _ in range(50):
+        z._driver.turn(lambda now: [Remark("other", "another warning")])
+        await trio.sleep(1)
+        assert z.local.address.host == OWN

@@ -14,7 +14,7 @@ from tests.runtime.world import address_of, host_of, seed_of, state_at, until
 from tests.runtime.wrapping import WrappedTransport
 from trio_gossip import Address, MemberFailed, MemberState, MemberSuspected, Packet
 from trio_gossip._model.members import VERSIONS_DEFAULT
-from trio_gossip._runtime.driver import RECEIVE_SECONDS
+from trio_gossip._runtime.driver import READ_AGAIN_PACKETS, RECEIVE_SECONDS
 from trio_gossip._runtime.inbound import INBOUND_MAX
 from trio_gossip._runtime.messages.receiver import IDLE_SECONDS
 from trio_gossip.codec.messages import Alive
@@ -29,13 +29,14 @@ class Flooded(WrappedTransport):
     """A transport that returns packets on every poll, and spends ``seconds`` on each batch."""
 
     seconds = 0.0
+    batch = 1
 
     def receive_packets_nowait(self):
         packets = self.inner.receive_packets_nowait()
         if self.seconds:
             clock = trio.lowlevel.current_clock()
             clock.jump(self.seconds)
-            packets.append(JUNK)
+            packets += [JUNK] * self.batch
         return packets
 
 
@@ -62,6 +63,18 @@ async def test_draining_a_flood_does_not_itself_make_timers_late(world, seconds)
     assert statistics.stalls == 0
     assert a.health_score == 0
     assert [alarm for alarm in alarms if alarm.member.name in MEMBERS] == []
+
+
+async def test_reading_full_batches_does_not_make_timers_late(world):
+    transport = Flooded(world.network.transport(host_of("a")))
+    a = await world.start("a", transport=transport)
+    transport.batch = READ_AGAIN_PACKETS
+    transport.seconds = RECEIVE_SECONDS
+    await trio.sleep(5)
+    transport.seconds = 0.0
+    statistics = a.statistics().engine
+    assert statistics.counters["packet_cbor"] >= READ_AGAIN_PACKETS
+    assert statistics.stalls == 0
 
 
 @pytest.mark.long

@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from tests.runtime.raw_streams import read_all
 from trio_gossip import Address, Member, MemberState, QuestionRefusedError
 from trio_gossip._runtime.inbound import (
     INBOUND_MAX,
@@ -157,3 +158,21 @@ def test_no_host_exceeds_its_maximum_by_evicting_others():
 
 def test_a_host_without_silent_streams_is_forgotten():
     assert slots_with(host=(3, 0))._silent == {}
+
+
+@pytest.mark.parametrize(("first_streams", "loser"), [(1, "10.0.9.2"), (2, "10.0.9.1")])
+async def test_the_warning_names_the_host_whose_stream_is_closed(
+    world, monkeypatch, caplog, first_streams, loser
+):
+    a = await world.start("a")
+    first = await world.stranger("10.0.9.1")
+    second = await world.stranger("10.0.9.2")
+    newest = {}
+    for _ in range(first_streams):
+        newest["10.0.9.1"] = await first.open_stream(a.local.address)
+    await trio.sleep(0.1)
+    monkeypatch.setattr("trio_gossip._runtime.inbound.INBOUND_MAX", first_streams)
+    newest["10.0.9.2"] = await second.open_stream(a.local.address)
+    with trio.fail_after(0.5):
+        await read_all(newest[loser])
+    assert f"closed one from {loser};" in caplog.text

@@ -131,7 +131,7 @@ class InboundSlots:
             del self._silent[host]
 
     def _reservations(self, members: Callable[[], Sequence[Member]]) -> _Reservations:
-        if self._reserved is None:
+        if self._reserved is None:  # a fast path: each change of the members clears this cache
             self._reserved = self._reserve(members())
         return self._reserved
 

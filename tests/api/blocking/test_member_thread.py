@@ -65,6 +65,21 @@ def test_no_new_user_gets_a_member_whose_last_block_has_ended(member):
         assert not thread.add_user()
 
 
+def test_a_member_that_stops_outside_a_turn_is_logged_and_gets_no_new_user(member, caplog):
+    @asynccontextmanager
+    async def open_and_fail():
+        with trio.CancelScope() as scope:
+            scope.cancel()
+            yield member.cluster
+        raise ClusterStoppedError("the cause")
+
+    thread = ClusterThread(open_and_fail)
+    assert isinstance(thread.ended.exception(PATIENCE), ClusterStoppedError)
+    assert not thread.add_user()
+    thread.finish()
+    assert "the cause" in caplog.text
+
+
 @pytest.mark.parametrize(
     ("error", "ending"), [(None, "left"), (SystemExit, "left"), (ValueError, "failed")]
 )

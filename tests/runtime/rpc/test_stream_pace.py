@@ -82,6 +82,35 @@ async def test_each_item_is_written_before_the_handler_computes_the_next(
     assert written == list(range(1, 21))
 
 
+@pytest.mark.long
+async def test_another_open_call_does_not_delay_a_slow_handler(gossip_network, writes):
+    passes = []
+    async with gossip_network.clusters("reader", "producer") as (reader, producer):
+
+        @producer.answers("idle")
+        async def idle(_):
+            yield b""
+            await trio.sleep_forever()
+
+        @producer.answers("items")
+        async def handler(_):
+            for _ in range(20):
+                yield ITEM
+                passes.append(writes.passes)
+                compute(0.01)
+
+        async def count_passes():
+            passes.clear()
+            async with reader.stream("producer", "items", b"") as items:
+                assert len([item async for item in items]) == 20
+            return passes[-1] - passes[0]
+
+        alone = await count_passes()
+        async with reader.stream("producer", "idle", b"") as other:
+            await anext(other)
+            assert await count_passes() == alone
+
+
 @pytest.mark.parametrize(
     ("checkpoints", "seconds", "items_per_pass"), [(0, 0.01, 1), (0, 0.00011, 10), (5, 0.00011, 10)]
 )
