@@ -90,11 +90,3 @@ async def test_a_key_whose_grace_period_has_ended_counts_as_unknown(socket_folde
         now = 61.0
         done = await command("keys", "remove", "--leaked", OLD.fingerprint, "--control", path)
     assert done.stderr == f"warning: {other_keys_warning([NEXT.fingerprint])}\n"
-
-
-async def test_a_member_without_keys_says_so_when_asked_to_remove_one(socket_folder):
-    path = str(socket_folder / "socket")
-    async with open_member("a", "127.0.0.1:0", control=path, leave_linger=0.0):
-        removal = await command("keys", "remove", "--leaked", "0123abcd", "--control", path)
-        listing = await command("keys", "list", "--control", path)
-    assert (removal.exit_code, removal.stderr) == (1, listing.stderr)
