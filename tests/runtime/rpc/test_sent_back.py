@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import sysconfig
 import threading
 import weakref
 from contextvars import Context
@@ -134,10 +135,16 @@ async def test_a_request_that_is_sent_back_is_freed_without_the_collector(stage,
         def __init__(self, *_):
             weakref.finalize(self, freed.set)
 
-    monkeypatch.setattr(server_module, "Question", WatchedQuestion)
     gc.disable()
     try:
-        assert await stage.call(waited=11) == EXPIRED
+        with monkeypatch.context() as watching:
+            watching.setattr(server_module, "Question", WatchedQuestion)
+            assert await stage.call(waited=11) == EXPIRED
+        if sysconfig.get_config_var("Py_GIL_DISABLED"):
+            # There, an object that another thread has released waits until the thread that made
+            # it runs again (PEP 703, biased reference counting). Further calls wake both threads.
+            for _ in range(3):
+                assert await stage.call(waited=0) == ANSWERED
         assert await trio.to_thread.run_sync(freed.wait, 10)
     finally:
         gc.enable()
