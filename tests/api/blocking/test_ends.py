@@ -116,8 +116,15 @@ loop.run_forever()
     "sigterm under asyncio": ("block(partial(signal_when_idle, signal.SIGTERM))", LEFT, TERM),
     "sigterm, main thread at its end": (
         """
+def is_asleep(thread):
+    with open(f"/proc/self/task/{thread.native_id}/stat") as stat:
+        return stat.read().rpartition(") ")[2].startswith("S")
+
 def send():
     threading.main_thread().join()
+    # CPython leaves a handler pending if its signal comes just before the thread blocks on a lock.
+    while not is_asleep(threading.main_thread()):
+        pass
     os.kill(os.getpid(), signal.SIGTERM)
     time.sleep(60)
 start()
