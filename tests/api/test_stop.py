@@ -79,14 +79,17 @@ class Scene:
     def _encrypted(self, host):
         return EncryptedTransport(self.network.transport(host), Keyring([KEY]))
 
-    @asynccontextmanager
-    async def member(self):
+    async def start_peer(self):
         config = config_of("b", tags={"role": "b"})
         self.b = await self.nursery.start(serve_cluster, config, self._encrypted("10.0.0.2"))
         self.b.answers("forever")(forever)
         self.b.answers("endless")(endless)
         self.b.add_cron("report", "0 3 1 7 *", forever)
         self.b.expiring("map", ttl=60)
+
+    @asynccontextmanager
+    async def member(self):
+        await self.start_peer()
         with self.b.subscribe("topic"):
             async with open_cluster(config_of("a", drain_timeout=1.0), self.transport) as self.a:
                 self.a._driver.nursery.start_soon(self._notice_stop)
@@ -342,3 +345,39 @@ async def test_a_member_can_be_cancelled_before_it_has_started(scene):
         scope.cancel()
         await serve_cluster(config_of("a"), scene.transport)
     assert scope.cancelled_caught
+
+
+async def test_a_task_of_the_member_that_outlives_its_nursery_opens_no_connection(scene):
+    """The search for the cluster has a nursery of its own, and may be about to ask its peers."""
+    async with scene.member() as a:
+        pass
+    with pytest.raises(ClusterStoppedError):
+        await a._driver.rpc_client.ask(scene.b.local, "forever", b"")
+
+
+@pytest.mark.history(6, quick=1)
+def test_calls_that_begin_while_a_member_is_cancelled_raise_only_its_own_errors(gossip_seed):
+    async def wait(name, member, steps):
+        for _ in range(steps):
+            await trio.lowlevel.checkpoint()
+        with suppress(GossipError):
+            await wait_in_task(name, member)
+
+    async def main():
+        rng = random.Random(gossip_seed)
+        async with trio.open_nursery() as nursery:
+            scene = Scene(nursery)
+            await scene.start_peer()
+            with trio.fail_after(HANG_SECONDS):
+                async with trio.open_nursery() as calls, trio.open_nursery() as serving:
+                    a = await serving.start(serve_cluster, config_of("a"), scene.transport)
+                    await a.join([scene.b.local.address])
+                    for name in WAITS:
+                        calls.start_soon(wait, name, a, rng.randrange(8))
+                    for _ in range(4):
+                        await trio.lowlevel.checkpoint()
+                    serving.cancel_scope.cancel()
+            nursery.cancel_scope.cancel()
+
+    with repeatable_scheduling(gossip_seed):
+        trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
