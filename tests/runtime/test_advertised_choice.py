@@ -16,6 +16,9 @@ FIRST = "192.0.2.1"
 SECOND = "192.0.2.2"
 THIRD = "192.0.2.3"
 IPV6 = "2001:db8::1"
+ROUTED = "10.0.0.1"
+BRIDGE = "172.17.0.1"
+OWN_IPV6 = "2001:db8::2"
 
 
 class Stage:
@@ -28,7 +31,13 @@ class Stage:
         self.engine = SimpleNamespace(
             local=self.local, reached=Reached.NO, members=lambda: self.peers
         )
-        self.transport = SimpleNamespace(local_address=Address("::", PORT), resolve=self._resolve)
+        self.own_hosts = {ROUTED, BRIDGE, OWN_IPV6}
+        self.transport = SimpleNamespace(
+            local_address=Address("::", PORT),
+            resolve=self._resolve,
+            address_for=lambda peers, keep: Address(ROUTED, PORT),
+            locator=SimpleNamespace(is_own=lambda host: host in self.own_hosts),
+        )
         self.config = SimpleNamespace(advertise=None)
         self.is_declared_failed = False
         self.on_lookup = lambda: None
@@ -90,13 +99,6 @@ async def test_a_member_that_recovers_during_the_lookup_keeps_its_address(stage)
     assert not stage.is_declared_failed
 
 
-async def test_an_address_without_traffic_is_not_taken_to_work(stage):
-    await stage.start(FIRST)
-    for _ in range(2):
-        await stage.run_round(FIRST)
-    assert await stage.run_round(FIRST, SECOND) == SECOND
-
-
 async def test_a_member_on_loopback_may_move_to_another_loopback_address(stage):
     await stage.start("127.0.0.1")
     assert await stage.run_round("127.0.0.2") == "127.0.0.2"
@@ -111,21 +113,54 @@ async def test_the_detected_address_is_preferred_and_then_its_family(stage, answ
     assert stage.remarks == []
 
 
-async def test_a_member_does_not_return_to_an_address_that_a_peer_has_taken(stage):
+@pytest.mark.parametrize(
+    ("first", "answer", "chosen"),
+    [
+        pytest.param(FIRST, [FIRST, ROUTED], ROUTED, id="a predecessor's record stays"),
+        pytest.param(BRIDGE, [BRIDGE, ROUTED], ROUTED, id="the route to the peers wins"),
+        pytest.param(ROUTED, [BRIDGE, ROUTED], ROUTED, id="and is kept"),
+        pytest.param(ROUTED, [FIRST, OWN_IPV6], OWN_IPV6, id="another own address will do"),
+        pytest.param(ROUTED, [FIRST], ROUTED, id="a foreign one will not"),
+        pytest.param(FIRST, [FIRST, SECOND], FIRST, id="NAT: no rotation"),
+        pytest.param(FIRST, [FIRST, OWN_IPV6], FIRST, id="NAT: a firewall on a dual stack"),
+        pytest.param(FIRST, [SECOND], SECOND, id="NAT: dynamic DNS"),
+        pytest.param(FIRST, [OWN_IPV6, SECOND], SECOND, id="NAT: dynamic DNS on a dual stack"),
+    ],
+)
+async def test_a_member_settles_on_the_best_address_of_its_name(stage, first, answer, chosen):
+    await stage.start(first)
+    assert await stage.run_round(*answer) == chosen
+    assert await stage.run_round(*reversed(answer)) == chosen
+
+
+@pytest.mark.parametrize("has_locator", [True, False])
+async def test_a_member_whose_name_leads_elsewhere_stays_and_names_the_remedy(stage, has_locator):
+    if not has_locator:
+        stage.transport.locator = None
+    await stage.start(ROUTED)
+    assert await stage.run_round(FIRST) == ROUTED
+    (remark,) = stage.remarks
+    assert f"{FIRST}:{PORT}; stop this process if it has been replaced" in remark.text
+
+
+async def test_a_host_that_has_lost_its_address_does_not_count_as_behind_nat(stage):
+    await stage.start(BRIDGE)
+    stage.own_hosts.remove(BRIDGE)
+    for _ in range(2):
+        assert await stage.run_round(FIRST) == BRIDGE
+
+
+async def test_a_member_behind_nat_follows_a_name_that_resolved_late(stage):
+    await stage.start(ROUTED, is_resolved=False)
+    assert await stage.run_round(FIRST) == FIRST
+    assert await stage.run_round(SECOND) == SECOND
+
+
+async def test_only_a_move_to_a_foreign_address_warns_of_two_runners(stage):
     await stage.start(FIRST)
-    assert await stage.run_round(SECOND) == SECOND
-    stage.peers.append(SimpleNamespace(name="b", address=Address(FIRST, PORT)))
-    assert await stage.run_round() == SECOND
-    stage.peers.clear()
-    assert await stage.run_round() == FIRST
-
-
-@pytest.mark.parametrize(("reached", "fallback"), [(Reached.YES, FIRST), (Reached.NO, SECOND)])
-async def test_a_member_returns_to_a_detected_address_only_if_it_worked(stage, reached, fallback):
-    stage.engine.reached = reached
-    await stage.start(FIRST, is_resolved=False)
-    await stage.run_round()
-    assert await stage.run_round(SECOND) == SECOND
-    stage.engine.reached = Reached.NO
-    assert await stage.run_round(THIRD) == THIRD
-    assert await stage.run_round(THIRD) == fallback
+    await stage.run_round(SECOND)
+    await stage.run_round(ROUTED)
+    to_foreign, to_own = stage.remarks
+    assert "both can run the same job" in to_foreign.text
+    assert to_own.text.endswith(f"so it now advertises {ROUTED}:{PORT}")
+    assert await stage.run_round(THIRD) == ROUTED

@@ -61,7 +61,7 @@ async def test_a_stale_address_is_replaced(world, peers, stale_seconds, caplog):
     assert caplog.text.count("so it now advertises") == 1
 
 
-async def test_each_address_of_a_name_gets_its_turn(world):
+async def test_a_member_finds_its_own_address_among_those_of_its_name(world):
     a, z, _ = await start(world, [STALE, "10.0.0.100", OWN])
     await wait_reached(a, z)
 
@@ -135,7 +135,7 @@ async def test_a_member_follows_its_host_to_a_new_address(gossip_network, peers,
 @pytest.mark.parametrize("seconds", [60, 160])
 @pytest.mark.parametrize("later_answer", ["wrong", "0.0.0.0"])
 @pytest.mark.parametrize("first_answer", ["z", "stale"])
-async def test_a_member_returns_to_the_address_that_has_worked(
+async def test_a_firewall_and_a_wrong_answer_leave_a_member_at_its_own_address(
     gossip_network, first_answer, later_answer, seconds
 ):
     network = gossip_network
@@ -226,3 +226,18 @@ async def test_other_warnings_of_the_engine_change_no_address(world):
         z._driver.turn(lambda now: [Remark("other", "another warning")])
         await trio.sleep(1)
         assert z.local.address.host == OWN
+
+
+async def test_a_member_that_no_address_reaches_says_so_for_long_enough_to_alert(gossip_network):
+    network = gossip_network
+    network.set_name("node", "first", "second")
+    async with (
+        network.clusters("a", "b"),
+        network.cluster("z", advertise=Address("node", 7946)) as z,
+    ):
+        await z.join(["a"])
+        await network.run_for(30)
+        for _ in range(90):
+            await network.run_for(1)
+            kind, _ = z.trouble()
+            assert kind == "hard to reach"

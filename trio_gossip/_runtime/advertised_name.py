@@ -1,8 +1,12 @@
 """The address that a member advertises, if it was given a host name.
 
 A host can get another address, and a recreated pod's name can still have its predecessor's. But DNS
-can also be wrong, so a new answer counts only while the current address does not work. A
-firewall looks the same as a lost address, so the member keeps trying the address that has worked.
+can also be wrong, or lead to this member's successor on another host. Peers cannot tell two
+processes with one name and one address apart, so both would run the same jobs.
+
+A member therefore moves only while the others cannot reach it, and never from an address of its own
+host to a foreign one. Behind NAT every public address is foreign, so there it trusts the name. So
+it does for the name's first answer, even if that comes after the start.
 """
 
 from __future__ import annotations
@@ -37,16 +41,6 @@ _FAILED_CHECKS: Final = 4
 partition it does so too, but only until the others have received its refutation.
 """
 
-_REACHED_CHECKS: Final = 4
-"""Number of consecutive checks at which the member must be reached, and not count as failed, to
-show that its address works. The others need time to find out that it does not.
-"""
-
-_DOUBT_SECONDS: Final = 100.0
-"""Seconds after a declared failure in which ``reached`` does not show that the address works. The
-declarations also cease if a firewall blocks them, and ``reached`` can take this long to notice.
-"""
-
 
 class AdvertisedName:
     """The component that looks up this member's host name while it needs another address."""
@@ -56,35 +50,30 @@ class AdvertisedName:
         self._name = name
         self._failed_checks = 0
         """The number of consecutive checks at which this member has counted as failed."""
-        self._reached_checks = 0
-        """The number of consecutive checks at which it has counted as reached."""
-        self._fallback = driver.engine.local.address
-        """The latest address that has worked or, until one has, the name's first address."""
-        self._has_fallback_worked = False
+        self._has_had_own_address = False
+        """Whether the name has ever led to this host, which shows that it is not behind NAT."""
 
     async def run(self) -> None:
         """Follow the name until cancelled."""
         while True:
+            # This is noted early: when the member has to move, its host may have lost the address.
+            if not self._is_unresolved and self._is_own(self._driver.engine.local.address):
+                self._has_had_own_address = True
             for _ in range(_CHECKS_PER_LOOKUP):
                 await trio.sleep(_CHECK_SECONDS)
-                self._check()
+                self._failed_checks = self._failed_checks + 1 if self._counts_as_failed else 0
             if not self._needs_address():
                 continue
             addresses = await self._look_up()
             if not self._needs_address():  # a slow lookup can outlast the trouble
                 continue
-            if not self._is_unresolved:
-                self._advertise(self._choose_next(addresses))
-            elif addresses:
-                self._advertise(self._choose_first(addresses))
-
-    def _check(self) -> None:
-        """Count the evidence for and against the current address."""
-        self._failed_checks = self._failed_checks + 1 if self._counts_as_failed else 0
-        self._reached_checks = self._reached_checks + 1 if self._counts_as_reached else 0
-        if self._reached_checks >= _REACHED_CHECKS:
-            self._fallback = self._driver.engine.local.address
-            self._has_fallback_worked = True
+            if not addresses:
+                continue
+            with suppress(ConfigError):  # a custom transport can resolve a name to anything
+                if self._is_unresolved:
+                    self._driver.advertise(self._choose(addresses))
+                else:
+                    self._follow(addresses)
 
     @property
     def _is_unresolved(self) -> bool:
@@ -93,13 +82,6 @@ class AdvertisedName:
     @property
     def _counts_as_failed(self) -> bool:
         return trio.current_time() - self._driver.declared_failed_at <= _CHECK_SECONDS
-
-    @property
-    def _counts_as_reached(self) -> bool:
-        # `reached` alone proves nothing: it also counts traffic that was sent to a former address.
-        has_traffic = self._driver.engine.reached not in (Reached.NO, Reached.UNKNOWN)
-        since_failure = trio.current_time() - self._driver.declared_failed_at
-        return has_traffic and since_failure > _DOUBT_SECONDS
 
     def _needs_address(self) -> bool:
         # Isolation is no evidence against the address: the others may be cut off, or gone.
@@ -142,47 +124,55 @@ class AdvertisedName:
         own_name = engine.local.name
         return any(peer.address == address and peer.name != own_name for peer in engine.members())
 
-    def _choose_first(self, addresses: list[Address]) -> Address:
-        """Return the address to advertise when the name resolves for the first time."""
-        detected = self._driver.engine.local.address
-        if detected in addresses:
-            return detected
-        same_family = (found for found in addresses if _is_ipv6(found) == _is_ipv6(detected))
+    def _follow(self, addresses: list[Address]) -> None:
+        """Move to a better address of the name, or warn if it may be that of a successor."""
+        # A name can also list a predecessor's address, or an interface that no peer reaches.
+        routed_host = self._host_towards_peers()
+        routed = [address for address in addresses if address.host == routed_host]
+        candidates = routed or addresses
+        current = self._driver.engine.local.address
+        if current in candidates:  # the trouble has another cause, such as a firewall
+            return
+
+        text = f"advertise {self._name}: others cannot reach this member at {current}"
+        if self._has_had_own_address:
+            candidates = [address for address in candidates if self._is_own(address)]
+        if not candidates:
+            text += (
+                f", and it does not listen on the name's new address {addresses[0]}; stop this"
+                " process if it has been replaced, or else check the name and bind, and restart it"
+            )
+            self._driver.remark(Remark("advertised name moved", text))
+            return
+
+        address = self._choose(candidates)
+        self._driver.advertise(address)
+        self._failed_checks = 0
+        text += f", so it now advertises {address}"
+        if not self._is_own(address):
+            text += "; if its successor is there, stop this process, or both can run the same job"
+        self._driver.remark(Remark(f"advertised {address}", text))
+
+    def _choose(self, addresses: list[Address]) -> Address:
+        """Return the current address if it is among these, or else prefer one of its family."""
+        current = self._driver.engine.local.address
+        if current in addresses:
+            return current
+        same_family = (found for found in addresses if _is_ipv6(found) == _is_ipv6(current))
         return next(same_family, addresses[0])
 
-    def _choose_next(self, addresses: list[Address]) -> Address:
-        """Return the address to try next: each of the name's in turn, and then the fallback."""
-        current = self._driver.engine.local.address
-        fallback = self._fallback
-        if self._has_fallback_worked and fallback in addresses:  # the trouble has another cause
-            return fallback
-        # DNS may shuffle its answers. In sorted order, each address gets its turn.
-        turns = sorted(set(addresses) - {fallback})
-        turns.sort(key=lambda address: _is_ipv6(address) != _is_ipv6(fallback))
-        if not self._belongs_to_peer(fallback):
-            turns.append(fallback)
-        if current in turns:
-            return turns[(turns.index(current) + 1) % len(turns)]
-        return turns[0] if turns else current
+    def _host_towards_peers(self) -> str:
+        """Return the host that this member would advertise if it had been given no name."""
+        engine = self._driver.engine
+        peers = [peer.address for peer in engine.members() if peer.name != engine.local.name]
+        return self._driver.transport.address_for(peers, keep=False).host
 
-    def _advertise(self, address: Address) -> None:
-        driver = self._driver
-        before = driver.engine.local.address
-        was_unresolved = self._is_unresolved
-        with suppress(ConfigError):  # a custom transport can resolve a name to anything
-            driver.advertise(address)
-        if was_unresolved and not self._has_fallback_worked:
-            self._fallback = driver.engine.local.address
-        if driver.engine.local.address == before:
-            return
-        self._failed_checks = 0
-        self._reached_checks = 0
-        if not was_unresolved:
-            text = (
-                f"advertise {self._name}: others cannot reach this member at {before},"
-                f" so it now advertises {address}"
-            )
-            driver.remark(Remark(f"advertised {address}", text))
+    def _is_own(self, address: Address) -> bool:
+        """Return whether this member listens on the host of an address."""
+        locator = self._driver.transport.locator
+        if locator is None:  # a custom transport tells only one of its addresses
+            return address.host == self._host_towards_peers()
+        return locator.is_own(address.host)
 
 
 def _is_ipv6(address: Address) -> bool:
