@@ -70,7 +70,7 @@ class Server(Responder):
         """Judge a call as if its handler had yet to start, and return whether it was sent back."""
         if call.stamp is None or call.outlet:  # a stream may have items already
             return False
-        verdict = self.judge(call.stamp, call.handler, self.link.world.now)
+        verdict = self.judge(call.stamp, self.link.world.now)
         if verdict is None:
             return False
         self.link.started[call.number] -= 1

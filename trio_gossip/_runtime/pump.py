@@ -113,14 +113,31 @@ class Pump:
             return
         channel = self._channel
         if not channel.is_writing and channel.has_lone_batch():
-            channel.is_writing = True  # first, since taking a batch may queue a further frame
-            data = channel.data_to_send()
-            # The items of many streams can make a batch of any size, which must not hold the loop.
-            self._rest = self._send(data) if len(data) <= BURST_BYTES else data
-            if self._rest is None:
-                channel.is_writing = False
+            self._write_nowait()
+            if not channel.is_writing:
                 return
         self._sendable.unpark_all()
+
+    def flush(self) -> None:
+        """Write the next batch now, without waiting for the writer task's turn.
+
+        The opening bytes must have been sent. A stream that cannot write without blocking, such as
+        one with TLS, still has to wait for the writer.
+        """
+        if self._channel.is_writing:  # a new batch would overtake the rest of the last one
+            return
+        if self._channel.has_data:
+            self._write_nowait()
+            self._sent.unpark_all()
+
+    def _write_nowait(self) -> None:
+        """Take the next batch, and leave to the writer what the stream does not accept at once."""
+        channel = self._channel
+        channel.is_writing = True  # first, since taking a batch may queue a further frame
+        data = channel.data_to_send()
+        # The items of many streams can make a batch of any size, which must not hold the loop.
+        self._rest = self._send(data) if len(data) <= BURST_BYTES else data
+        channel.is_writing = self._rest is not None
 
     async def dial(
         self,
@@ -197,8 +214,8 @@ class Pump:
                     await self._send_rest(stream, seconds)
                 channel.is_writing = False
                 self._on_written()
-                # If `is_writing` is set during this wait, `_wake_writer` has begun a batch and left
-                # its rest. That must be sent before another batch is taken.
+                # If `is_writing` is set during this wait, `_write_nowait` has begun a batch and
+                # left its rest. That must be sent before another batch is taken.
                 while not (channel.has_data or channel.is_writing):
                     await self._sendable.park()
                 if not channel.is_writing:

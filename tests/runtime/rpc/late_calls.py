@@ -66,10 +66,17 @@ class Stage(LoneHost):
         answers = (frame for frame in self.peer.frames if isinstance(frame, Answer))
         return {frame.number: (frame.outcome, frame.payload) for frame in answers}.get(number)
 
+    async def send_burst(self, size, name="work"):
+        """Deliver requests that have just been sent, all in one read."""
+        numbers = range(800, 800 + 8 * size, 8)
+        packed = [pack_stamp(number, self.now, self.now + TIMEOUT) for number in numbers]
+        stamps = StampFrame(0, numbers[0], packed).complete(self.now)
+        await self.peer.send(stamps, *[Ask(number, name, b"") for number in numbers])
+
     async def start_late_calls(self):
         for waited in (6, 7, 8, 9):
             assert await self.call(waited=waited) == ANSWERED
-            self.now += 1
+            self.now += 3  # so that the backlog outlasts one timeout
 
     async def overload(self):
         await self.start_late_calls()

@@ -19,7 +19,6 @@ from trio_gossip._api.blocking.thread_function import ThreadFunction
 from trio_gossip._runtime.rpc import server as server_module
 from trio_gossip._runtime.rpc.handler_context import check_before_start, enter_call
 from trio_gossip._runtime.rpc.server import ANSWERS_DEFAULT
-from trio_gossip.codec.messages import Ask
 from trio_gossip.services._rpc.channel import (
     SECOND_MARK_AT,
     STAMPS_MARK,
@@ -86,11 +85,22 @@ async def test_a_running_call_is_not_sent_back_by_code_that_inherits_its_context
 
 
 @on_each_kind
-async def test_a_handler_with_a_small_limit_gives_back_only_expired_calls(stage):
+async def test_a_handler_with_a_small_limit_sheds_calls_too(stage):
     await stage.overload()
-    assert await stage.call(waited=6) == SHED
-    assert await stage.call(waited=6, name="limited") == ANSWERED
+    assert await stage.call(waited=6, name="limited") == SHED
     assert await stage.call(waited=11, name="limited") == EXPIRED
+
+
+@on_trio
+async def test_the_warning_advises_no_limit_that_is_already_set(stage):
+    remarks = []
+    stage.remark = remarks.append
+    await stage.overload()
+    await stage.call(waited=6)
+    await stage.call(waited=6, name="limited")
+    without_limit, with_limit = remarks
+    assert "a small limit" in without_limit.text
+    assert with_limit.text.endswith("; compute outside of the event loop, or add members")
 
 
 @on_each_kind
@@ -117,14 +127,40 @@ async def test_a_withdrawn_call_reveals_an_overload(stage):
 
 
 @on_trio
-async def test_responses_are_batched_again_only_after_an_overload(stage):
-    await stage.overload()
-    stage.server.add("hang", hang, 2)
-    await stage.peer.send(Ask(800, "hang", b""), Ask(808, "hang", b""))
+@pytest.mark.parametrize(
+    ("seconds", "writes_before"),
+    [
+        pytest.param(1, [0, 0, 0, 0], id="early responses share a write"),
+        pytest.param(3, [0, 0, 1, 2], id="late ones do not wait"),
+    ],
+)
+async def test_only_a_late_response_is_written_before_the_next_handler_runs(
+    stage, seconds, writes_before
+):
+    writes = []
+    seen = []
+
+    def compute():
+        seen.append(len(writes))
+        stage.now += seconds
+
     [connection] = stage.server.connections
-    assert not connection.expects_more
-    stage.now += TIMEOUT + 1
-    assert connection.expects_more
+    connection.pump._send = writes.append
+    stage.on_run = compute
+    await stage.send_burst(4)
+    assert seen == writes_before
+
+
+@on_trio
+async def test_a_late_handler_that_outlives_its_connection_writes_nothing(stage):
+    stage.server.add("hang", hang, 2)
+    await stage.send_burst(2, name="hang")
+    [connection] = stage.server.connections
+    connection.pump.flush = Mock()
+    stage.now += TIMEOUT
+    await stage.peer.hang_up()
+    assert not connection.calls
+    connection.pump.flush.assert_not_called()
 
 
 @pytest.mark.parametrize("kind", ["asyncio", "threads"])

@@ -12,9 +12,16 @@ def judge(lateness, sent_at, now, *, timeout=8, may_shed=True):
     return lateness.judge(Stamp(sent_at, sent_at + timeout), now, may_shed=may_shed)
 
 
+def is_overloaded(lateness, now):
+    overload = lateness._overload
+    return overload is not None and now <= overload.ends_at
+
+
 def overloaded():
     """Return a judge that has found an overload at the time 8, with a timeout of 8."""
     lateness = Lateness()
+    assert judge(lateness, -8, now=-1) is None
+    assert judge(lateness, -2, now=5) is None
     assert judge(lateness, 0, now=7.5) is None
     assert judge(lateness, 0, now=8) is Verdict.EXPIRED
     return lateness
@@ -27,30 +34,36 @@ def test_a_call_expires_at_its_deadline(now, verdict, may_shed):
 
 
 @pytest.mark.parametrize(
-    ("other_started_at", "sent_at", "is_overload"),
-    [(4.1, 0, True), (4, 0, False), (5, 4.9, True), (5, 5, False)],
+    ("first_started_at", "sent_at", "is_overload"),
+    [
+        pytest.param(4.1, 4.5, True, id="sent between two late starts"),
+        pytest.param(4, 4.5, False, id="the first start was not late"),
+        pytest.param(4.1, 4.1, False, id="sent before the backlog"),
+        pytest.param(4.1, 5, False, id="sent after the backlog"),
+    ],
 )
-def test_an_overload_needs_a_late_start_while_the_expired_call_waited(
-    other_started_at, sent_at, is_overload
+def test_only_a_backlog_that_has_lasted_for_a_whole_timeout_is_an_overload(
+    first_started_at, sent_at, is_overload
 ):
     lateness = Lateness()
-    judge(lateness, 0, other_started_at)
-    assert not lateness.is_overloaded(other_started_at)
+    judge(lateness, 0, first_started_at)
+    judge(lateness, 0, now=5)
+    assert not is_overloaded(lateness, 5)
     judge(lateness, sent_at, now=13)
-    assert lateness.is_overloaded(13) == is_overload
+    assert is_overloaded(lateness, 13) == is_overload
 
 
 def test_an_overload_lasts_for_one_timeout():
-    assert overloaded().is_overloaded(16)
-    assert not overloaded().is_overloaded(16.1)
+    assert is_overloaded(overloaded(), 16)
+    assert not is_overloaded(overloaded(), 16.1)
 
 
 @pytest.mark.parametrize(("timeout", "ends_at"), [(1, 16), (8, 23)])
 def test_a_further_expiry_prolongs_an_overload_but_never_shortens_it(timeout, ends_at):
     lateness = overloaded()
     judge(lateness, 7, now=7 + timeout, timeout=timeout)
-    assert lateness.is_overloaded(ends_at)
-    assert not lateness.is_overloaded(ends_at + 0.1)
+    assert is_overloaded(lateness, ends_at)
+    assert not is_overloaded(lateness, ends_at + 0.1)
 
 
 @pytest.mark.parametrize(("sent_at", "verdict"), [(3.9, Verdict.SHED), (4, None)])
@@ -130,7 +143,7 @@ class Queue:
         stamp = Stamp(start, start + deadline - sent_at)
         verdict = self.lateness.judge(stamp, self.now, may_shed=may_shed)
         self.verdicts[verdict] += 1
-        self.was_overloaded |= self.lateness.is_overloaded(self.now)
+        self.was_overloaded |= is_overloaded(self.lateness, self.now)
         if verdict is Verdict.SHED:
             self.is_proven |= self.lateness.proves_overload(stamp, self.now)
         return verdict
@@ -148,7 +161,7 @@ def test_a_server_recovers_from_a_surge_and_keeps_its_goodput_by_shedding(gossip
     assert goodput > 0.85 if may_shed else goodput < 0.2
     assert queue.is_proven == may_shed
     assert queue.now < 11.1
-    assert not queue.lateness.is_overloaded(12.1)
+    assert not is_overloaded(queue.lateness, 12.1)
     assert not queue.expired_early
 
 
@@ -170,7 +183,7 @@ def test_patient_calls_end_in_time_beside_a_surge(gossip_seed):
 @pytest.mark.history(20, quick=1)
 @pytest.mark.parametrize("gap", ["pause", "outage"])
 def test_a_gap_in_the_service_is_no_overload(gossip_seed, gap):
-    queue = Queue(gossip_seed, rate=50).run(cost=0, **{gap: 3})
+    queue = Queue(gossip_seed, rate=50).run(**{gap: 3})
     assert queue.verdicts[Verdict.EXPIRED] >= 99
     assert not queue.verdicts[Verdict.SHED]
     assert not queue.was_overloaded
@@ -201,12 +214,20 @@ def test_a_pause_is_no_overload_although_a_younger_call_starts_first():
         older = Stamp(resumed_at - 1.2, resumed_at - 0.2)
         assert lateness.judge(younger, resumed_at, may_shed=True) is None
         assert lateness.judge(older, resumed_at, may_shed=True) is Verdict.EXPIRED
-        assert not lateness.is_overloaded(resumed_at)
+        assert not is_overloaded(lateness, resumed_at)
 
 
 def test_a_backlog_is_an_overload_although_a_younger_call_starts_first():
     lateness = Lateness()
+    assert lateness.judge(Stamp(-0.9, 0.1), 0.05, may_shed=True) is None
     assert lateness.judge(Stamp(0.0, 1.0), 0.9, may_shed=True) is None
     assert lateness.judge(Stamp(0.3, 1.3), 1.2, may_shed=True) is None
     assert lateness.judge(Stamp(0.1, 1.1), 1.2, may_shed=True) is Verdict.EXPIRED
-    assert lateness.is_overloaded(1.2)
+    assert is_overloaded(lateness, 1.2)
+
+
+def test_one_burst_is_no_overload():
+    lateness = Lateness()
+    verdicts = [judge(lateness, 0, now) for now in range(10)]
+    assert verdicts == [None] * 8 + [Verdict.EXPIRED] * 2
+    assert judge(lateness, 3, now=9) is None

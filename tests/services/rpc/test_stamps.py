@@ -205,14 +205,13 @@ def test_a_drain_waits_until_a_call_has_been_sent_back(link):
 
 
 @pytest.mark.parametrize("is_draining", [False, True])
-@pytest.mark.parametrize("is_small", [False, True])
-def test_nothing_is_shed_in_a_drain_or_with_a_small_limit(link, is_draining, is_small):
-    handler = Handler(print, 9, has_small_limit=is_small)
+def test_nothing_is_shed_in_a_drain(link, is_draining):
     link.slots.is_closed = is_draining
-    assert link.server.judge(Stamp(0, 8), handler, 7) is None
-    assert link.server.judge(Stamp(0, 8), handler, 8) is Verdict.EXPIRED
-    verdict = None if is_draining or is_small else Verdict.SHED
-    assert link.server.judge(Stamp(2, 10), handler, 8) is verdict
+    assert link.server.judge(Stamp(-8, 0), -1) is None
+    assert link.server.judge(Stamp(-2, 6), 5) is None
+    assert link.server.judge(Stamp(0, 8), 8) is Verdict.EXPIRED
+    verdict = None if is_draining else Verdict.SHED
+    assert link.server.judge(Stamp(2, 10), 8) is verdict
 
 
 @pytest.mark.parametrize("number", [1, STREAM_BIT, 4], ids=["unstamped", "started", "unsent"])
@@ -261,7 +260,7 @@ def serve_oldest(link, runs):
     """Run the handler of the call that has waited longest, or send the call back."""
     server = link.server
     call = next(iter(server.started.values()))
-    verdict = call.stamp and server.judge(call.stamp, call.handler, server.now)
+    verdict = call.stamp and server.judge(call.stamp, server.now)
     if verdict:
         link.send_back(call.number, verdict)
         return

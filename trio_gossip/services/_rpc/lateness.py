@@ -9,8 +9,11 @@ just before the handler would start:
   late. In an overload, the calls that have waited for over half their timeout are therefore *shed*.
 
 A caller that still waits sends either kind again. So a wrong verdict costs a round trip and the
-call's place in the queue, but unlike in gRPC it is no error. This module does no I/O and reads no
-clock.
+call's place in the queue, but unlike in gRPC it is no error. The second copy can be refused like
+any new call. Each connection is judged alone, so that one caller's full link costs no other its
+calls. A surge that is spread over many callers may therefore go unnoticed.
+
+This module does no I/O and reads no clock.
 """
 
 from __future__ import annotations
@@ -46,6 +49,10 @@ class Stamp:
     def timeout(self) -> float:
         """Return the seconds that the call had when it was sent."""
         return self.deadline - self.sent_at
+
+    def is_late(self, now: float) -> bool:
+        """Return whether over half of the timeout has passed."""
+        return now - self.sent_at > self.deadline - now
 
 
 @attrs.frozen
@@ -85,14 +92,12 @@ class Lateness:
 
     def judge(self, stamp: Stamp, now: float, *, may_shed: bool) -> Verdict | None:
         """Return why a call is sent back, or None if its handler starts now."""
-        seconds_left = stamp.deadline - now
-        if seconds_left <= 0:
+        if stamp.deadline <= now:
             self._on_expired(stamp, now)
             return Verdict.EXPIRED
         if may_shed and self._overload is not None and _is_shed(stamp, self._overload, now):
             return Verdict.SHED
-        seconds_waited = now - stamp.sent_at
-        if seconds_waited > seconds_left:
+        if stamp.is_late(now):
             self._on_late_start(stamp, now)
         return None
 
@@ -103,23 +108,15 @@ class Lateness:
         self._last_late_start = now
 
     def _on_expired(self, stamp: Stamp, now: float) -> None:
-        """Begin an overload if a backlog has made this call expire."""
-        # Calls also expire in a pause or an outage, but then no handler starts while they wait.
-        waited_behind_late_calls = self._last_late_start > stamp.sent_at
-        if not waited_behind_late_calls:
-            return
-        # After a pause, trio may start a younger call before it comes to those that have expired.
-        had_expired_before_them = stamp.deadline < self._first_late_start
-        if had_expired_before_them:
+        """Begin an overload if the backlog has lasted for this call's whole timeout."""
+        # Calls also expire in a pause, an outage or a burst, but that backlog clears by itself.
+        was_sent_into_backlog = self._first_late_start < stamp.sent_at < self._last_late_start
+        if not was_sent_into_backlog:
             return
         # An impatient call must not replace the overload of a surge with a longer timeout.
         overload = _Overload(now, stamp.timeout)
         if self._overload is None or overload.ends_at > self._overload.ends_at:
             self._overload = overload
-
-    def is_overloaded(self, now: float) -> bool:
-        """Return whether a backlog has made a call expire less than its timeout ago."""
-        return self._overload is not None and now <= self._overload.ends_at
 
     def proves_overload(self, shed: Stamp, now: float) -> bool:
         """Return whether a call that has just been shed shows that handlers cause the backlog.
