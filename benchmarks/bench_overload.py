@@ -3,7 +3,8 @@
 The handler computes in Python for a fixed CPU time, and the capacity is the
 number of such calls that fit into a second. A caller in another process offers
 0.5, 1, 2 and 5 times the capacity, one after the other, at a fixed rate that
-does not wait for responses. Then it returns to 0.5.
+does not wait for responses. Then it returns to 0.5. The same load also comes
+from 16 callers in that process, since real surges come from many workers.
 
   0.5 x to 5 x:    The calls that were answered within their timeout during that
                    step, as a share of the capacity.
@@ -27,10 +28,16 @@ from common.processes import TIMEOUT_SECONDS, Children, module_command
 from overload.client import LOADS, RECOVERY_SECONDS_MAX
 from overload.server import GRPC, SERVERS
 
-QUICK = {"rounds": 1, "seconds": [0.1] * len(LOADS), "limits": [8], "kinds": ["asyncio", GRPC]}
+QUICK = {
+    "rounds": 1,
+    "seconds": [0.1] * len(LOADS),
+    "limits": [8],
+    "callers": [2],
+    "kinds": ["asyncio", GRPC],
+}
 
 
-def measure(kind, limit, options):
+def measure(kind, limit, callers, options):
     """Run one server through all steps, and return the caller's results."""
     work_seconds = options.milliseconds / 1000
     with Children() as children:
@@ -41,6 +48,7 @@ def measure(kind, limit, options):
         settings = {
             "kind": kind,
             "address": started["address"],
+            "callers": callers,
             "capacity": 1 / work_seconds,
             "seconds": options.seconds,
             "size": options.size,
@@ -49,12 +57,12 @@ def measure(kind, limit, options):
         children.start("caller", module_command("overload.client", json.dumps(settings)))
         patience = sum(options.seconds) + RECOVERY_SECONDS_MAX + TIMEOUT_SECONDS
         ((_, results),) = children.collect(lambda _, line: "shares" in line, 1, patience)
-    print_note(f"{kind}, limit {limit or 'default'}: {results}")
+    print_note(f"{kind}, limit {limit or 'default'}, callers {callers}: {results}")
     return results
 
 
-def print_row(kind, limit, rounds):
-    cells = [kind, str(limit or "default")]
+def print_row(kind, limit, callers, rounds):
+    cells = [kind, str(limit or "default"), str(callers)]
     for step in range(len(LOADS)):
         cells.append(format_cell([results["shares"][step] for results in rounds]))
     cells.append(format_cell([results["recovery"] for results in rounds]))
@@ -72,17 +80,22 @@ def compare(options):
         print("grpc.aio is not installed, and is left out")
         kinds.remove(GRPC)
 
-    rows = {(kind, limit): [] for limit in options.limits for kind in kinds}
+    rows = {
+        (kind, limit, callers): []
+        for callers in options.callers
+        for limit in options.limits
+        for kind in kinds
+    }
     for _ in range(options.rounds):
-        for (kind, limit), rounds in rows.items():
-            rounds.append(measure(kind, limit, options))
+        for (kind, limit, callers), rounds in rows.items():
+            rounds.append(measure(kind, limit, callers, options))
 
     loads = [f"{load} x" for load in LOADS]
-    titles = ["Server", "Limit", *loads, "Recovery (s)", "Declared failed"]
+    titles = ["Server", "Limit", "Callers", *loads, "Recovery (s)", "Declared failed"]
     print(f"\n| {' | '.join(titles)} |")
     print("|" + "---|" * len(titles))
-    for (kind, limit), rounds in rows.items():
-        print_row(kind, limit, rounds)
+    for (kind, limit, callers), rounds in rows.items():
+        print_row(kind, limit, callers, rounds)
     finish()
 
 
@@ -93,6 +106,7 @@ def main():
     add = parser.add_argument
     add("--kinds", nargs="+", choices=SERVERS, default=list(SERVERS), help="servers to run")
     add("--limits", nargs="+", type=int, default=[0, 8], help="limits; 0 is the default (0 8)")
+    add("--callers", nargs="+", type=int, default=[1, 16], help="numbers of callers (1 16)")
     add("--milliseconds", type=float, default=20, help="CPU time of a call (20)")
     add("--timeout", type=float, default=1, help="timeout of a call in seconds (1)")
     add("--size", type=int, default=100, help="bytes of a request (100)")

@@ -1,5 +1,6 @@
 """A caller that offers calls at fixed rates, and does not wait for one before it makes the next.
 
+The calls take turns among several members or gRPC channels, each with a connection of its own.
 Its argument is a JSON object of settings. It prints its results as one JSON object.
 """
 
@@ -8,7 +9,9 @@ import json
 import logging
 import sys
 import time
+from contextlib import AsyncExitStack
 from functools import partial
+from itertools import cycle
 
 from overload.server import BIND, GRPC
 from trio_gossip import GossipError, MemberFailed, open_member
@@ -22,8 +25,8 @@ RECOVERY_SECONDS_MAX = 20
 class Caller:
     """The calls of one run, and the times of their outcomes."""
 
-    def __init__(self, call, error_type, tasks):
-        self._call = call
+    def __init__(self, calls, error_type, tasks):
+        self._calls = cycle(calls)
         self._error_type = error_type
         self._tasks = tasks
         self.answered = 0
@@ -31,8 +34,9 @@ class Caller:
 
     async def _call_once(self):
         began = time.monotonic()
+        call = next(self._calls)
         try:
-            await self._call()
+            await call()
         except self._error_type:
             self.last_failure_began = max(self.last_failure_began, began)
         else:
@@ -61,12 +65,13 @@ class Caller:
                 return failing_for
 
 
-async def play(call, error_type, settings):
+async def play(calls, error_type, settings):
     capacity = settings["capacity"]
-    call = partial(call, bytes(settings["size"]), timeout=settings["timeout"])
-    await call(timeout=60)  # connect
+    calls = [partial(call, bytes(settings["size"]), timeout=settings["timeout"]) for call in calls]
+    for call in calls:
+        await call(timeout=60)  # connect
     async with asyncio.TaskGroup() as tasks:
-        caller = Caller(call, error_type, tasks)
+        caller = Caller(calls, error_type, tasks)
         shares = []
         for load, seconds in zip(LOADS, settings["seconds"], strict=True):
             shares.append(await caller.offer(load * capacity, seconds) / capacity)
@@ -84,13 +89,15 @@ async def call_member(settings):
 
     seeds = [settings["address"]]
     # The third member confirms suspicions, as in any cluster of more than two.
-    async with (
-        open_member("bystander", BIND, join=seeds),
-        open_member("caller", BIND, join=seeds) as cluster,
-    ):
-        with cluster.events() as events:
+    async with open_member("bystander", BIND, join=seeds), AsyncExitStack() as stack:
+        members = [
+            await stack.enter_async_context(open_member(f"caller-{number}", BIND, join=seeds))
+            for number in range(settings["callers"])
+        ]
+        calls = [partial(member.ask, "server", "work") for member in members]
+        with members[0].events() as events:
             watching = asyncio.create_task(watch(events))
-            results = await play(partial(cluster.ask, "server", "work"), GossipError, settings)
+            results = await play(calls, GossipError, settings)
             watching.cancel()
         print(json.dumps(results | {"failures": len(failures)}), flush=True)
 
@@ -98,9 +105,15 @@ async def call_member(settings):
 async def call_grpc(settings):
     import grpc
 
-    options = [("grpc.enable_http_proxy", 0)]
-    async with grpc.aio.insecure_channel(settings["address"], options) as channel:
-        results = await play(channel.unary_unary("/bench/Work"), grpc.RpcError, settings)
+    # Channels share one connection unless each has a pool of its own.
+    options = [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1)]
+    async with AsyncExitStack() as stack:
+        channels = [
+            await stack.enter_async_context(grpc.aio.insecure_channel(settings["address"], options))
+            for _ in range(settings["callers"])
+        ]
+        calls = [channel.unary_unary("/bench/Work") for channel in channels]
+        results = await play(calls, grpc.RpcError, settings)
         print(json.dumps(results), flush=True)
 
 
