@@ -17,7 +17,7 @@ import attrs
 from tests.mutants.patching import Patch
 
 POINTS = range(1, 16)
-"""The numbers of this library's fixes to memberlist, as in ``docs/start/from_memberlist.md``."""
+"""The numbers of this library's fixes to memberlist."""
 
 Plant = Callable[[Patch], None]
 

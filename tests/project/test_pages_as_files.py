@@ -69,6 +69,14 @@ def test_every_relative_link_leads_to_a_file_and_its_anchor(path):
     assert find_dead_links(path) == []
 
 
+def test_the_index_visibly_links_every_page():
+    index = DOCS / "index.md"
+    links = RELATIVE_LINK.findall(without_code(index.read_text("utf-8")))
+    linked = {DOCS / link for link in links}
+    pages = {*project_files(DOCS, ".md"), *project_files(DOCS, ".rst")}
+    assert pages - linked == {index}
+
+
 def test_dead_links_are_told_from_live_ones(tmp_path):
     live = ["page.md", "#label", "page.md#whats-new", "api.rst#keys", "api.rst#trio_gossip.Gap"]
     dead = ["gone.md", "#comment", "page.md#keys", "api.rst#label", "api.rst#trio_gossip.Gone"]

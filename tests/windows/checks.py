@@ -31,7 +31,7 @@ CLI = ("-m", "trio_gossip")
 PATIENCE = 300
 """Seconds to wait for a line or an exit. On a busy machine, a start under Wine takes a minute."""
 
-MEMBER, TEST = re.findall(r"```python\n(.+?)```", (ROOT / "README.md").read_text(), re.DOTALL)
+_, MEMBER, TEST = re.findall(r"```python\n(.+?)```", (ROOT / "README.md").read_text(), re.DOTALL)
 
 
 @pytest.fixture(autouse=True)
