@@ -20,9 +20,6 @@ from trio_gossip._model.config.settings import Config
 ROOT = Path(__file__).resolve().parent.parent.parent
 PACKAGES = (ROOT / "trio_gossip", ROOT / "transports" / "trio_gossip_transports")
 COUNTERS = ROOT / "docs" / "counters.toml"
-INTERNAL_TIMERS = frozenset(
-    tomllib.loads(Path(__file__).with_name("internal_timers.toml").read_text("utf-8"))["names"]
-)
 BOUND = re.compile(
     r"(_MAX|_KEPT|_BURST|_RATE|_PER_SECOND|_AT_ONCE|BACKLOG|WINDOW|TRIES)$|\.HELD_"
     r"|^(?!trio_gossip\.testing).*\.[A-Z]\w*_(SECONDS|MS)$",
@@ -31,13 +28,12 @@ BOUND = re.compile(
 """Pattern for the names of limits. Durations count as limits, except private ones and those of the
 test kit.
 """
-CACHE = "Results that are remembered; the one that was least used is computed again."
 
 
-def bound(name: str) -> tuple[str, str]:
-    """Return the short name and the formatted value of a constant or a ``Config`` field.
+def bound(name: str) -> str:
+    """Return the formatted value of a constant or a ``Config`` field.
 
-    A constant is named by its full import path. For a cached function, the value is the cache size.
+    A constant is named by its full import path.
 
     Raises:
         LookupError: there is no such constant or field.
@@ -47,21 +43,17 @@ def bound(name: str) -> tuple[str, str]:
         fields = {each.name: each for each in attrs.fields(Config)}
         if field not in fields:
             raise LookupError(f"Config has no field {field}")
-        return field, spell(fields[field].default)
+        return spell(fields[field].default)
     module, _, constant = name.rpartition(".")
     try:
         value = getattr(import_module(module), constant)
     except (ImportError, AttributeError, ValueError) as error:
         raise LookupError(f"there is no constant {name}") from error
-    if hasattr(value, "cache_parameters"):
-        value = value.cache_parameters()["maxsize"]
-    return constant, spell(value)
+    return spell(value)
 
 
 def spell(value: object) -> str:
     """Format a value for readers, abbreviating large powers of two and multiples of 1024."""
-    if type(value) is float and value >= 1e6 and value.is_integer():
-        return f"{value:,.0f}"
     if type(value) is int and value >= 2**32:
         power = value.bit_length() - 1
         if value == 2**power:
@@ -77,31 +69,12 @@ COUNTING = ("increment", "bump")
 """Names of the methods that add to a counter."""
 
 
-@cache
 def limits() -> dict[str, str]:
-    """Return the description of each limit in both packages: constants, settings and caches."""
-    found = {name: meaning for name, meaning in documented().items() if BOUND.search(name)}
-    return found | {f"{module}.{name}": CACHE for module, name in caches()}
-
-
-def listed(wanted: str) -> list[str]:
-    """Return the limits that the manual lists for a module, or for the full name of one limit.
-
-    A module's caches and internal timers are left out, because a user cannot run into them.
-    """
-    inside = [name for name in limits() if name.startswith(f"{wanted}.")]
-    if not inside:
-        return [wanted]
-    return [name for name in inside if name not in INTERNAL_TIMERS and limits()[name] != CACHE]
-
-
-@cache
-def documented() -> dict[str, str]:
-    """Return the docstring of each constant and setting, or an empty string if it has none."""
+    """Return the docstring of each limit in both packages, or an empty string if it has none."""
     found = {f"Config.{name}": meaning for name, meaning in documented_settings().items()}
     for module, tree in _modules():
         found |= {f"{module}.{name}": meaning for name, meaning in _docstrings(tree.body)}
-    return found
+    return {name: meaning for name, meaning in found.items() if BOUND.search(name)}
 
 
 def documented_settings() -> dict[str, str]:
@@ -127,32 +100,8 @@ def _docstrings(body: list[ast.stmt]) -> Iterator[tuple[str, str]]:
 
 @cache
 def meanings() -> dict[str, dict[str, str]]:
-    """Return the descriptions of the engine's counters, by theme and name."""
-    return {
-        theme: {name: meaning for names, meaning in each.items() for name in names.split(", ")}
-        for theme, each in tomllib.loads(COUNTERS.read_text("utf-8")).items()
-    }
-
-
-def counted(name: str) -> list[str]:
-    """Return the counters that record reaching a limit: those whose description names it."""
-    return [
-        counter
-        for theme in meanings().values()
-        for counter, meaning in theme.items()
-        if any(f".{name}".endswith(f".{each}") for each in re.findall(r"``([\w.]+)``", meaning))
-    ]
-
-
-def caches() -> Iterator[tuple[str, str]]:
-    """Yield the module and name of each cached function in both packages."""
-    for module, tree in _modules():
-        for node in ast.walk(tree):
-            if isinstance(node, ast.FunctionDef):
-                decorators = " ".join(map(ast.unparse, node.decorator_list))
-                # A cached property holds one value per object, so it needs no limit.
-                if "cache" in decorators.replace("cached_property", ""):
-                    yield module, node.name
+    """Return the descriptions of the engine's counters, by theme and by comma-separated names."""
+    return tomllib.loads(COUNTERS.read_text("utf-8"))
 
 
 @cache

@@ -1,4 +1,4 @@
-"""The tables of all settings, limits and counters, which ``tests/project/copies.py`` writes.
+"""The tables of all settings and counters, which ``tests/project/copies.py`` writes.
 
 Each table is a function that yields rows of Markdown, starting with the header. The rows must be
 the same on every Python and platform, because they are committed. Does not import Sphinx.
@@ -6,19 +6,15 @@ the same on every Python and platform, because they are committed. Does not impo
 
 from __future__ import annotations
 
-import tomllib
 from collections.abc import Iterator
 from functools import partial
-from pathlib import Path
 
 import attrs
-from bounds import bound, counted, documented, documented_settings, listed, meanings, spell
+from bounds import documented_settings, meanings, spell
 from docstrings import as_markdown
 
 from trio_gossip import Config, Versions
 from trio_gossip._model.config.settings import ON_MEMBERLIST, PROFILES
-
-LIMIT_TABLES = tomllib.loads(Path(__file__).with_name("limit_tables.toml").read_text("utf-8"))
 
 
 def _settings() -> Iterator[list[str]]:
@@ -53,36 +49,15 @@ def _setting_value(value: object) -> str:
     return f"`{value!r}`".replace("'", '"')
 
 
-def _limits(table: str) -> Iterator[list[str]]:
-    yield ["Name", "Value", "Meaning, and what happens at the limit"]
-    names = [name for wanted in LIMIT_TABLES[table] for name in listed(wanted)]
-    for name in names:
-        _, value = bound(name)
-        meaning = as_markdown(documented()[name])
-        if counters := ", ".join(f"`{counter}`" for counter in counted(name)):
-            meaning += f" Counters: {counters}."
-        yield [f"`{_short_name(name, names)}`", value, meaning]
-
-
-def _short_name(name: str, names: list[str]) -> str:
-    """Return a limit's name with its module, and with enough packages to be unique in ``names``."""
-    parts = name.removeprefix("Config.").split(".")
-    for length in range(2, len(parts)):
-        short = ".".join(parts[-length:])
-        if sum(other.endswith(f".{short}") for other in names) == 1:
-            return short
-    return ".".join(parts)
-
-
 def _counters(theme: str) -> Iterator[list[str]]:
     yield ["Counter", "Meaning"]
-    for name, meaning in meanings()[theme].items():
-        yield [f"`{name}`", as_markdown(meaning)]
+    for names, meaning in meanings()[theme].items():
+        spans = [f"`{name}`" for name in names.split(", ")]
+        yield [", ".join(spans), as_markdown(meaning)]
 
 
 TABLES = {
     "settings": _settings,
     "defaults on other wires": _defaults_on_other_wires,
-    **{f"limits: {table}": partial(_limits, table) for table in LIMIT_TABLES},
     **{f"counters: {theme}": partial(_counters, theme) for theme in meanings()},
 }

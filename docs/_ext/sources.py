@@ -34,5 +34,5 @@ def find_stale_keys(pages: Container[str]) -> list[str]:
 
 def _fill(field: re.Match[str]) -> str:
     """Return a field's value. Only bytes are abbreviated, as in ``64 KiB``."""
-    value = bound(field[1])[1].removesuffix(".0") + field[2]
+    value = bound(field[1]).removesuffix(".0") + field[2]
     return re.sub(r"(\d+) Ki$", lambda count: f"{int(count[1]) * 1024:,}", value)

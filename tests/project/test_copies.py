@@ -11,18 +11,12 @@ from trio_gossip import Config
 from trio_gossip._bootstrap.options.table import OPTIONS
 
 SOURCE = "A = 1\nB = 2\nclass C:\n    @property\n    def d(self): ...\n"
-LIMITS = DOCS / "reference/all_limits.md"
 REGENERATE = "run python -m tests.project.copies"
-PARSES_THE_SOURCE = (pytest.mark.long, pytest.mark.lint)
 
 as_markdown = load("_ext", "docstrings").as_markdown
 
 
-@pytest.mark.parametrize(
-    "page",
-    [pytest.param(page, marks=PARSES_THE_SOURCE if page == LIMITS else ()) for page in PAGES],
-    ids=lambda page: page.stem,
-)
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
 def test_each_copy_equals_its_source(page):
     text = page.read_text("utf-8")
     current = with_current_copies(page, text)
@@ -35,7 +29,7 @@ def test_each_copy_equals_its_source(page):
     [
         ("start/from_redis.md", "def hash_key("),
         ("reference/settings.md", "| `floor_silent` |"),
-        pytest.param("reference/all_limits.md", "| `members_max` |", marks=PARSES_THE_SOURCE),
+        ("reference/counters.md", "| `topic_gap` |"),
     ],
 )
 def test_an_outdated_copy_is_noticed(name, copied):
@@ -104,13 +98,6 @@ def test_a_setting_names_only_the_profiles_that_change_it():
     defaults = {name: (default, others) for name, default, others, _ in TABLES["settings"]()}
     assert defaults["`rto_floor`"] == ("0.1", "wan: 0.5, local: 0.05")
     assert defaults["`cluster`"] == ('`""`', "")
-
-
-def test_no_table_of_limits_has_a_name_twice():
-    for table in TABLE.finditer(LIMITS.read_text("utf-8")):
-        names = re.findall(r"(?m)^\| `(.+?)`", table[0])
-        assert names, table["name"]
-        assert len(names) == len(set(names)), table["name"]
 
 
 @pytest.mark.parametrize(

@@ -37,13 +37,11 @@ from trio_gossip.engine import Engine, Notify, SendPacket
 PACKAGES = (trio_gossip, trio_gossip_transports, trio_gossip.testing)
 PAGES = [*project_files(DOCS, ".md"), *project_files(DOCS, ".rst")]
 FILES = [ROOT / name for name in ("README.md", "CONTRIBUTING.md", "ARCHITECTURE.md")]
-LIMITS = (DOCS / "reference/all_limits.md").read_text()
 
 
 bounds = load("_ext", "bounds")
 defaults = load("_ext", "defaults")
 precedence = load("_ext", "precedence")
-reference_tables = load("_ext", "reference_tables")
 sources = load("_ext", "sources")
 
 
@@ -221,66 +219,21 @@ def test_documented_signatures_show_the_default_values_of_attrs_fields():
 # -- limits -----------------------------------------------------------------------------
 
 
-def shown_limits() -> list[str]:
-    """Return the modules and names that the tables of the limits page list."""
-    tables = re.findall(r"<!-- table of limits: (.+) -->", LIMITS)
-    return [name for table in tables for name in reference_tables.LIMIT_TABLES[table]]
-
-
 @pytest.mark.long
 @pytest.mark.lint
-def test_every_limit_in_the_code_belongs_to_one_table_of_the_limits_page():
-    modules = shown_limits()
-    for name in bounds.limits():
-        entries = sum(name.startswith(f"{module}.") for module in modules)
-        assert entries == 1, f"list the module of {name} once in docs/_ext/limit_tables.toml"
-
-
-@pytest.mark.long
-@pytest.mark.lint
-def test_every_limit_in_the_code_has_a_value_and_a_description():
-    for name, meaning in bounds.limits().items():
-        assert bounds.bound(name)[1]
+def test_every_limit_in_the_code_has_a_description():
+    limits = bounds.limits()
+    assert {"Config.members_max", "trio_gossip._model.members.NAME_BYTES_MAX"} <= set(limits)
+    for name, meaning in limits.items():
         assert meaning, f"give {name} a docstring that says what happens at the limit"
 
 
 @pytest.mark.long
 @pytest.mark.lint
-def test_max_settings_constants_and_caches_are_recognized_as_limits():
-    known = bounds.limits()
-    fields = [field.name for field in trio_gossip.Config.__attrs_attrs__]
-    assert {f"Config.{name}" for name in fields if name.endswith("_max")} <= set(known)
-    constants = {name for name in bounds.documented() if name.endswith(("_MAX", "_KEPT"))}
-    assert constants
-    assert constants <= set(known)
-    caches = {f"{module}.{name}" for module, name in bounds.caches()}
-    assert caches
-    assert caches <= set(known)
-
-
-@pytest.mark.long
-@pytest.mark.lint
-def test_the_limits_page_omits_only_caches_and_internal_timers():
-    rows = {name for wanted in shown_limits() for name in bounds.listed(wanted)}
-    caches = {f"{module}.{name}" for module, name in bounds.caches()}
-    assert set(bounds.limits()) - rows == caches | bounds.INTERNAL_TIMERS
-    for name in rows:
-        assert bounds.documented()[name], f"give {name} a docstring"
-
-
-def test_no_page_or_counter_names_an_internal_timer():
-    text = "".join(path.read_text() for path in (*PAGES, DOCS / "numbers.toml"))
-    for name in bounds.INTERNAL_TIMERS:
-        assert name.endswith(("_SECONDS", "_MS"))
-        assert name not in text
-        assert not bounds.counted(name), name
-
-
-def test_the_readme_links_to_a_plain_table_of_limits_whose_numbers_are_all_checked():
+def test_the_readme_links_to_plain_tables_of_limits_whose_numbers_are_all_checked():
     (page,) = set(re.findall(r"\(docs/([\w/]*limits)\.md\)", (ROOT / "README.md").read_text()))
     text = (DOCS / f"{page}.md").read_text()
-    opening = text.partition("\n## ")[0]
-    _header, *rows = re.findall(r"(?m)^\| .+", opening)
+    rows = re.findall(r"(?m)^\| (?!What \|).+", text)
     assert len(rows) > 10
     assert sources.find_missing_phrases(page, text) == []
     for row in rows:
@@ -344,9 +297,12 @@ def test_lookup_of_an_unknown_limit_or_counter_fails():
 
 
 def counter_descriptions() -> dict[str, str]:
-    groups = bounds.meanings().values()
-    found = {name: meaning for group in groups for name, meaning in group.items()}
-    assert len(found) == sum(map(len, groups)), "a counter is described twice"
+    found: dict[str, str] = {}
+    for theme in bounds.meanings().values():
+        for names, meaning in theme.items():
+            for name in names.split(", "):
+                assert name not in found, f"{name} is described twice"
+                found[name] = meaning
     return found
 
 
@@ -361,7 +317,7 @@ def assert_described(counters: set[str]) -> None:
 @pytest.mark.lint
 def test_every_counter_in_the_pages_exists_in_the_code():
     text = "".join(path.read_text() for path in (*PAGES, ROOT / "CHANGELOG.md"))
-    named = set(re.findall(r"\[`([^`]+)`\]\([\w./]*#counters\)", text))
+    named = set(re.findall(r"\[`([^`]+)`\]\([\w./]*counters\.md\)", text))
     assert named
     for name in named | set(counter_descriptions()):
         assert bounds.is_counter(name), f"count {name} by a literal name, or remove it from docs/"
@@ -369,13 +325,10 @@ def test_every_counter_in_the_pages_exists_in_the_code():
 
 @pytest.mark.long
 @pytest.mark.lint
-def test_every_engine_counter_is_described_on_the_limits_page():
+def test_every_engine_counter_has_a_description():
     plain = {name for name in bounds.counters() if "{}" not in name}
     assert plain, "no counters were found in the code"
     assert_described(plain)
-    assert set(re.findall(r"table of counters: (\w+)", LIMITS)) == set(bounds.meanings()), (
-        "give each theme of docs/counters.toml a table in docs/reference/all_limits.md"
-    )
 
 
 @pytest.mark.long
@@ -393,13 +346,9 @@ def test_every_counter_named_after_a_failure_reason_has_a_description():
     assert_described(expected)
 
 
-@pytest.mark.long
-@pytest.mark.lint
-def test_limits_named_in_counter_descriptions_exist_and_are_unambiguous():
+def test_no_description_of_a_counter_names_an_internal_constant():
     for counter, meaning in counter_descriptions().items():
-        for named in re.findall(r"``((?:\w+\.)*[A-Z_]+)``", meaning):
-            found = [name for name in bounds.limits() if f".{name}".endswith(f".{named}")]
-            assert len(found) == 1, (counter, named)
+        assert not re.search(r"[A-Z]_[A-Z]|[A-Z]``", meaning), f"describe {counter} in words"
 
 
 # -- concepts ---------------------------------------------------------------------------
