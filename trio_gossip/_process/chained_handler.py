@@ -1,7 +1,10 @@
 """A program's own SIGTERM handler that calls the previous one, which is the member's.
 
 Such a handler may go on to end the program, with an exit code of its choice, or it may leave the
-end to the member. The member cannot ask which, so it watches what the program does.
+end to the member. The member cannot ask which, so it watches what the program does. The program
+counts as ending if its handler is still running or has called ``sys.exit``, or if it has closed its
+members or left its main code since the signal. The member can see that the handler is running only
+if that has passed its frame on.
 
 Python's only way to chain handlers is to call the one that ``signal.signal`` has returned. That
 call carries the signal and a frame, but not what the caller will do next. Always interrupting the

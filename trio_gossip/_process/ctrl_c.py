@@ -3,10 +3,12 @@
 Handlers and jobs inherit the member's protection, so trio keeps a Ctrl-C for the main task's next
 checkpoint. That never comes if one of them blocks. So while members run, a wrapper around trio's
 SIGINT handler lifts the protection of such code for a repeated Ctrl-C. If the program catches the
-interrupt and goes on, the next Ctrl-C is a first one again.
+interrupt and goes on, the next Ctrl-C is a first one again. The member's own methods stay
+protected, so code that is inside one at that moment goes on, and needs yet another Ctrl-C.
 
 An interrupt that the member receives from the program's code is *shared*: the main task gets one
 too. The member therefore only ends that call or run, and then drains and leaves as at any Ctrl-C.
+If the main task has made that call, it may get the interrupt and an ``AnswerError`` in one group.
 
 The public way is to mark the calling functions with ``trio.lowlevel.disable_ki_protection`` for
 good. But then the first Ctrl-C would already be raised at any line of a handler or a job, also of

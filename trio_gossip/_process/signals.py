@@ -15,6 +15,13 @@ has left. If the program has its own SIGINT handler, that handler is tried first
 the process ignore SIGTERM. If the program's own SIGTERM handler has passed the signal on, the
 interrupt is held back while the program is ending by itself, so that it chooses its exit code.
 
+Known limits:
+
+* If a member in its own thread is already draining at the signal, the interrupt follows
+  ``OWN_HANDLER_SECONDS`` after the drain.
+* A forked child can miss a SIGTERM, such as that of ``Process.terminate``, in its first moments.
+* The process hangs if an exit handler joins a thread that is itself waiting for the main thread.
+
 The public ways fail:
 
 * ``atexit`` and ``finally``: SIGTERM's default action runs neither.
