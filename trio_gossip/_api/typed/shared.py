@@ -134,6 +134,8 @@ class TypedShared(Generic[Item, Changes]):
         """Return the items whose keys start with ``prefix`` or match a declaration, sorted by key.
 
         Each item's ``owner`` is the member that wrote the value.
+
+        This scans the whole map while the caller waits, and so does opening ``changes``.
         """
         if (declared := _declared(prefix)) is None:
             return self._items(prefix)

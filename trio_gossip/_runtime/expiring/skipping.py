@@ -1,4 +1,7 @@
-"""The peers that a flush skips, because they are alive but do not confirm the expiring keys."""
+"""The peers that a flush skips, because they are alive but do not confirm the expiring keys.
+
+A member that leaves and joins again forgets them, and waits the full time for each.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Opening a member's store, with the tables that it has."""
+"""Opening a member's store, with the tables that it has.
+
+A member responds to nobody while it loads its file.
+"""
 
 from __future__ import annotations
 

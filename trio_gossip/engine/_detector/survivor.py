@@ -12,6 +12,9 @@ each rules out a fault that can show the other three:
 
 A stopped proxy that carried UDP and TCP in both directions shows all four. Without lifelines, as
 with ``kernel_evidence=False``, the second sign never appears.
+
+The signs are incomplete without ICMP errors, as on gVisor, or if the peers hang before they crash,
+and often if many crash milliseconds apart. The survivor then waits for the full timeout.
 """
 
 from __future__ import annotations

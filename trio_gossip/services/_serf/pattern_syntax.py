@@ -1,4 +1,8 @@
-"""A parser for the syntax of Go's ``regexp`` package, in which Serf's tag patterns are written."""
+"""A parser for the syntax of Go's ``regexp`` package, in which Serf's tag patterns are written.
+
+Long names of Unicode classes, such as ``Greek``, are not supported. The member warns of such a
+pattern, and relays the query without answering it.
+"""
 
 from __future__ import annotations
 
