@@ -77,6 +77,7 @@ class Auction:
 
 def open_database(path):
     # Each statement commits at once. The timeout is short, because a wait blocks the event loop.
+    # A process that freezes during a write keeps the file locked, and the others' calls then fail.
     database = sqlite3.connect(path, isolation_level=None, timeout=0.5)
     database.execute(
         "CREATE TABLE IF NOT EXISTS lots (name TEXT PRIMARY KEY, version INT, price INT, bids TEXT)"

@@ -71,6 +71,7 @@ class StreamsMixin(CallsMixin):
         ``timeout`` covers the whole stream. Leaving the block cancels the call.
 
         The iterator raises the errors of :meth:`ask`, after the items that have arrived.
+        A handler that does not yield refuses the call, and one that does refuses :meth:`ask`.
         """
         return self._stream("stream", member, name, payload, options)
 

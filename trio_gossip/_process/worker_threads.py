@@ -3,6 +3,7 @@
 That function needs a task for each call, which would slow plain handlers down. It tells its thread
 about the run through a private thread-local object, so this module fills in the same object. If a
 version of trio lacks it, ``trio.from_thread`` raises its usual error about a foreign thread.
+``trio.from_thread.run`` runs its function in the member's own loop, so that must not block.
 
 The public way for such a thread is the argument ``trio_token``. But each handler would have to pass
 it, and ``trio.from_thread.check_cancelled`` does not take it.

@@ -2,6 +2,8 @@
 
 The work for one item may take any time, so a checkpoint after some number of items bounds nothing.
 In virtual time there are no slices: a run must not depend on the speed of the machine.
+
+Each reader measures only its own time, so several can hold the loop for one slice each.
 """
 
 from __future__ import annotations

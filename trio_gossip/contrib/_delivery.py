@@ -3,6 +3,8 @@
 A job of a forking queue ends with ``os._exit``. It sends from synchronous code, or from an event
 loop that stops before the job ends, as in ``async_to_sync``, ``asyncio.run`` and
 ``run_until_complete``. So the wait happens when a loop stops, which costs a server nothing.
+
+Such a job's member does not leave unless it is closed first, so the others report it as failed.
 """
 
 from __future__ import annotations

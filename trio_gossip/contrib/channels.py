@@ -74,7 +74,11 @@ class GossipChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # the base ha
 
     @property
     def counters(self) -> Counter[str]:
-        """Return the counts of what this process has lost or refused, by kind."""
+        """Return the counts of what this process has lost or refused, by kind.
+
+        ``refused`` counts the calls that exceeded a limit on channels or memberships, and raised.
+        :doc:`/guides/adapters` lists the losses.
+        """
         return self._member.losses.counts()
 
     async def start(self, cluster: Cluster[Any] | BlockingCluster | None = None) -> BlockingCluster:

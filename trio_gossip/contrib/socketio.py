@@ -111,7 +111,11 @@ class _OnTopics:
 
     @property
     def counters(self) -> Counter[str]:
-        """Return the counts of what this process has lost, by kind."""
+        """Return the counts of what this process has lost, by kind.
+
+        ``unheard`` counts the events that asked for an acknowledgement while this manager did not
+        listen. :doc:`/guides/adapters` lists the other kinds.
+        """
         return self._member.losses.counts()
 
     @property

@@ -6,6 +6,8 @@ waits for one of them. In that case it raises, and in every other it works and l
 * A call of ``ask`` or its variants is checked before each attempt, so its handler never starts.
 * A stream or ``ask_all`` may be opened in one thread and read in another, and ``ask_all`` also has
   the responses of other members. So these are checked while a read waits.
+
+An indirect deadlock is not detected, as when another member's handler calls back to this one.
 """
 
 # This module is a part of ClusterThread, and reads its driver.

@@ -1,4 +1,8 @@
-"""The calls to pydantic for a type, or to msgspec for a type that pydantic does not know."""
+"""The calls to pydantic for a type, or to msgspec for a type that pydantic does not know.
+
+On Python 3.11, pydantic needs the ``TypedDict`` of ``typing_extensions``. An ``Iterable`` arrives
+as a list.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,20 @@
 JSON has every field, so each would count as set at the receiver, and a forwarded PATCH would erase
 the fields that its client has left out. The sender therefore finds marks, and the receiver applies
 them to the value that it has read.
+
+The marks are missing or misplaced in these cases:
+
+* A model is declared as ``Any``, or is in an untyped extra field or an exception's ``args``. It
+  arrives as a dict with all its fields.
+* A handler returns a model of another class. The conversion sets every field that it reads.
+* The receiver lacks a field and keeps it as an extra one, which pydantic always dumps.
+* The receiver renames a field inside pydantic's ``Json``, declares another type for a dict's keys,
+  or has one field whose aliases name two of the sender's.
+* A serializer filters, reorders, renames or wraps models or their fields.
+* A validator sorts or filters models by a generated default, or the receiver's attrs class or
+  ``Struct`` reorders them.
+* A model in a set has a generated default, or one that differs between the two sides.
+* The second reading fails, because the payload is invalid without its unset fields.
 """
 
 from __future__ import annotations
