@@ -39,6 +39,16 @@ class TrioGossipInstrumentor:
     """Trace the calls and jobs of all members in this process, including those that are open.
 
     It has the methods of OpenTelemetry's ``BaseInstrumentor``, which the API package lacks.
+
+    ``ask_all`` makes a client span and a server span for each member. After a timeout, a
+    cancellation or a value that does not fit its type, only the client span has the error status.
+    The spans of ``ask_all`` and of the JSON methods end before the response is decoded. A scheduled
+    job's span has the error status if the run raises or times out, but not if it is stopped.
+
+    The global propagator's fields, including baggage, travel with a request. A trace does not
+    continue into a member that has tracing off, through a Serf query, or from a call inside
+    OpenTelemetry's ``suppress_instrumentation``. Each top-level span in a singleton job starts a
+    new trace.
     """
 
     @property

@@ -86,6 +86,9 @@ class ClusterKeys:
     async def use(self, key: KeyLike) -> KeyReport:
         """Make every member encrypt with a key that is installed on all members.
 
+        A member never fetches a key that it has stopped using. So if you switch back to an earlier
+        key while a member is absent, that member needs a new key file.
+
         Args:
             key: The key, or its id as four bytes or eight hexadecimal digits.
 
@@ -101,6 +104,10 @@ class ClusterKeys:
 
         During the keyring's grace period, by default a day, anybody who has the removed key can
         still join, and receives the new keys. That lets a member that was down catch up.
+
+        Members remove the key one after another, so for a moment one may log that another still
+        uses it. Topics and expiring keys reconnect with their next data. In memberlist's format,
+        there is no grace period, and open connections switch to the new key.
 
         Args:
             key: The key, or its id as four bytes or eight hexadecimal digits.

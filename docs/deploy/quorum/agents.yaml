@@ -23,6 +23,7 @@ spec:
                 secretKeyRef: {name: web, key: http-token}
           readinessProbe:
             # Longer than the TTL of DNS, so that a new agent has its vote before the next one stops.
+            # minReadySeconds is no substitute: evictions ignore it, as does this rollout on 1.33.
             initialDelaySeconds: 40
       volumes:
         - name: keys

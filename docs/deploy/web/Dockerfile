@@ -7,6 +7,7 @@ RUN python -m venv /opt/venv \
     "${SOURCE:?pass --build-arg SOURCE=git+https://HOST/PATH}" "trio-gossip[cli,web]" fastapi uvicorn
 
 FROM python:3.13-slim
+# Keep the .pyc files. Without them, importing the library takes nearly twice as long.
 COPY --from=build /opt/venv /opt/venv
 ENV PATH=/opt/venv/bin:$PATH
 # The number of workers. By default, uvicorn kills one that needs five seconds to start.
