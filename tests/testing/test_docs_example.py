@@ -74,7 +74,7 @@ def test_the_documented_pytest_output_is_current(name: str):
 
 def test_every_stored_output_is_included_in_a_page():
     folder = ROOT / "docs" / "testing"
-    pages = "".join(path.read_text() for path in project_files(folder, ".md"))
+    pages = "".join(path.read_text() for path in project_files(ROOT / "docs", ".md"))
     kept = {path.stem for path in project_files(folder / "output")}
     assert kept == {*outputs.PROGRAMS, *outputs.TESTS}
     assert kept == set(re.findall(r"output/(\w+)\.txt", pages))

@@ -4,6 +4,8 @@ The loop stops its clock while a task that is not suspended holds a token of any
 limiter, and a crash cancels that task. Up to anyio 4.16, nothing else is needed. From 4.17, a token
 belongs to no task, and a cancelled task waits for its thread. So the kit wraps the method of
 ``anyio.abc.AsyncBackend`` behind ``run_sync``, which works however ``run_sync`` was imported.
+
+A thread that outlives its cancelled task no longer counts against the default limiter.
 """
 
 from __future__ import annotations

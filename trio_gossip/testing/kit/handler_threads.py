@@ -7,6 +7,13 @@ checkpoint, so its order of tasks is not affected.
 
 Each call of a handler can hold the clock for ``THREAD_WAIT`` real seconds in all, because its
 thread may be waiting for virtual time to pass, or the handler may poll in threads for ever.
+
+``wait_all_tasks_blocked`` waits for these threads as the clock does. Virtual time passes while a
+thread is in ``trio.from_thread.run``, except with ``abandon_on_cancel`` or a ``trio_token``.
+
+A thread is found through the frames of the handler's tasks. So the clock does not wait for an
+abandoned thread, for that of a task in a nursery outside the handler, or for one that is awaited
+through ``anext(iterator, default)`` or an object's ``__await__``.
 """
 
 from __future__ import annotations

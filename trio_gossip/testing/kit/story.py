@@ -2,6 +2,11 @@
 
 The sentences name handlers, jobs, topics and keys, and the types of errors. They never contain a
 payload, a value or an error's message.
+
+Each attempt of ``ask_any`` or ``ask_owner`` is told as a call. It counts as answered even if the
+response does not fit its type. Presence and the items of a stream have no lines. A warning that the
+test's own call causes may lack the member's name. For a member from ``open_member``, the event
+``MessageReceived`` appears only when a subscription gets the message.
 """
 
 from __future__ import annotations
@@ -190,7 +195,10 @@ class Narrator:
                 peer._written.pop((place, key), None)
 
     def tell_unshared_writes(self) -> None:
-        """Name the writes that no other running member has, because this process is to die."""
+        """Name the writes that no other running member has, because this process is to die.
+
+        A packet that is on its way may still deliver one of them.
+        """
         peers = self._peers()
         if not (peers and self._driver.readiness.has_had_peers):
             return  # a lone member has nobody to share with

@@ -101,6 +101,8 @@ class WebSocketClient:
 
     The methods raise :exc:`WebSocketClosedError` once the connection is closed. Messages that
     arrived before then can still be received.
+
+    Neither backpressure nor subprotocols are simulated.
     """
 
     def __init__(self, connection: Connection) -> None:
