@@ -43,7 +43,10 @@ _MIB: Final = 1 << 20
 
 
 class _Held(NamedTuple):
-    """The estimated bytes of a member's data."""
+    """The estimated bytes of a member's data.
+
+    Replicas, presence, calls, streams and unread events are not counted.
+    """
 
     expiring: int
     state: int
@@ -52,7 +55,10 @@ class _Held(NamedTuple):
 
 
 class LowMemoryWarning:
-    """A check of the memory limits that the process had when the member opened."""
+    """A check of the memory limits that the process had when the member opened.
+
+    A changed limit is noticed only while the member's data is not negligible under the old one.
+    """
 
     def __init__(
         self, host: Host, wall: WallClock, state: State, expiring: ExpiringMaps, topics: Topics

@@ -66,6 +66,10 @@ def find_memory_limits() -> dict[ControlGroup, int]:
     """Return the readable limits of this process's group and of its parents, outermost first.
 
     The lowest limit need not be reached first, because a parent shares its own among more groups.
+
+    A container usually cannot see its parents, such as a pod's group or an ECS task's. Version 2
+    then hides their limits, and version 1 what the other containers use. A sandbox such as gVisor
+    may give no figures at all.
     """
     groups: list[ControlGroup] = []
     if sys.platform == "linux":

@@ -2,6 +2,9 @@
 
 Every member responds, but only one with the setting asks. The settings of a process never change,
 so each is asked until it has responded once. The result is only reported: no lease depends on it.
+
+A peer whose responses are lost is never reported. A peer that restarts with the same name and a
+fixed ``incarnation`` looks like the same process, so a change of its setting is missed.
 """
 
 from __future__ import annotations
