@@ -163,6 +163,9 @@ class JobsMixin(OwnersMixin):
 
         This method never returns. Cancel it to withdraw the offer. :meth:`add_every` needs no task.
 
+        With ``again``, a run that raises while its member leaves is repeated too, but a period that
+        is older than ``catch_up`` never is.
+
         Args:
             key: As for :meth:`owners`.
             seconds: The length of a period, from one millisecond to ten years.
@@ -209,6 +212,14 @@ class JobsMixin(OwnersMixin):
         """Offer to run a periodic job at the times of a cron expression; see :ref:`cron-jobs`.
 
         In every other respect, including the remaining arguments, this is :meth:`run_every`.
+
+        If both fields for the day are restricted, a day must match either, or both if one starts
+        with ``*``. ``?`` is any day, and ``LW`` the month's last weekday. Ranges may wrap, as in
+        ``SAT-SUN``. A prefix ``CRON_TZ=`` or ``TZ=`` replaces ``tz``. In EventBridge's
+        ``cron(...)`` and Quartz's seven fields, Sunday is 1, and the year must be ``*``.
+
+        ``@reboot``, ``@every``, ``rate(...)``, ``15W`` and ``L-3`` are refused. A step that exceeds
+        its field, such as ``*/90``, causes a warning here, and an error in :meth:`add_cron`.
 
         Args:
             key: As for :meth:`owners`.

@@ -54,7 +54,7 @@ The promises are in ``docs/reference/process.md``, unless another page is named.
       swallows its cancellation is cancelled again (``guides/jobs.md``).
 ``executor_work``
     * The stacks of all threads, and the executors' work items: after a timeout, a job waits for
-      its threads of ``asyncio.to_thread`` (``guides/jobs.md``).
+      its threads of ``asyncio.to_thread``.
 ``job_frames``
     * The frames of a ``SystemExit``: a signal handler's exit ends the program, whereas a job's own
       exit ends only its run.

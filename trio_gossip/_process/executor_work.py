@@ -20,6 +20,8 @@ There the garbage collector lists the work items instead, which pauses all threa
 
 This module can go when asyncio can make a cancelled ``to_thread`` wait for its thread, as trio
 does, or can list the calls that a task has left running.
+
+The search finds neither a call of ``loop.run_in_executor`` nor a thread that is inside a greenlet.
 """
 
 from __future__ import annotations

@@ -16,6 +16,8 @@ programs that work today.
 the program. Python raises the handler's exception in whatever code the main thread is running, so
 ``except SystemExit`` sees no difference. ``signal.getsignal`` is no sure guide, since the handler
 may have replaced itself. This half can go when Python marks the exceptions of signal handlers.
+
+An exit in an asyncio task that the function has started is out of reach, and ends the event loop.
 """
 
 from __future__ import annotations

@@ -15,6 +15,9 @@ it, and is freed once it has been swallowed.
 The immediate repeat, with ``_asyncio_future_blocking``, is there for Python 3.11's ``wait_for``.
 The whole module can go when asyncio tells whether a task is still handling its cancellation, or
 keeps a task cancelled outside of shielded cleanup, as trio does.
+
+Before Python 3.11.3, an ``asyncio.timeout()`` that expires in a cleanup raises ``CancelledError``,
+so a cleanup has to limit its waits with ``asyncio.wait_for()``.
 """
 
 # pyright: reportPrivateUsage=false

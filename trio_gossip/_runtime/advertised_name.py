@@ -7,6 +7,14 @@ processes with one name and one address apart, so both would run the same jobs.
 A member therefore moves only while the others cannot reach it, and never from an address of its own
 host to a foreign one. Behind NAT every public address is foreign, so there it trusts the name. So
 it does for the name's first answer, even if that comes after the start.
+
+A running member ignores a failed lookup, ``0.0.0.0``, another member's address, and an address
+family on which it does not listen. It accepts a loopback address only in place of another one.
+
+A member that is alone or cut off gets no reports, so it follows its name only once it has contact
+again. ``reached`` counts traffic to any address of the member, so it does not prove that a new one
+works. The wire formats of memberlist and Serf lack that check, so there a member whose address has
+changed may need a restart.
 """
 
 from __future__ import annotations

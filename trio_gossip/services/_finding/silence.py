@@ -6,6 +6,9 @@ have since ended.
 
 Once it knows another host, a seed at which it has never found a member is *vacant*. The cluster may
 be split, but the seed may as well be retired, so this is not trouble.
+
+A load balancer whose hosts use different ports can be reported as refusing connections until the
+join succeeds.
 """
 
 from __future__ import annotations

@@ -3,6 +3,12 @@
 The runner announces each step of the schedule in the job's record, and waits for the other members.
 A member that knows more sends its own copy before it acknowledges. The step is taken only if the
 record is then still as announced, so a runner that was paused cannot repeat what another has done.
+
+If the clock jumps back, and an outage then lasts until about the time that it jumped from, the
+periods up to that time are reported as missed, even with ``catch_up``. Correcting a slow clock
+while no member offers the job looks the same, and so does replacing its member with a new one. So
+the report can include periods that have run. It can be lacking if the job stayed on offer, and its
+next runner restarted with an older store during the outage.
 """
 
 from __future__ import annotations

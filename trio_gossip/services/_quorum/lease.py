@@ -12,6 +12,9 @@ Invariants:
   one of the hosts that respond to it. The members that respond for them are its *witnesses*.
 - If the member's own host is the only one listed, it is the *referee*. Every lease on another host
   then comes from this one.
+
+The first invariant fails behind a firewall that answers with TCP resets, unless ``kernel_evidence``
+is off. With the default profile, a member there can serve for about 1.5 seconds after a flush.
 """
 
 from __future__ import annotations

@@ -123,7 +123,8 @@ class MemberNetwork(HostNetwork):
 
         Between runs only the wall clocks move, so a week of a daily job takes seconds of virtual
         time. Timers and timeouts do not see the skipped time. While a function runs, virtual time
-        passes as usual, for up to ``longest_run`` seconds.
+        passes as usual, for up to ``longest_run`` seconds. Pending calls of ``run_once`` are
+        awaited first.
         """
         await self._calendar.run(seconds, longest_run, self.run_for)
 
