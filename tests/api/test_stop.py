@@ -16,6 +16,7 @@ from trio_gossip import (
     open_cluster,
     serve_cluster,
 )
+from trio_gossip._bootstrap.first_join import first_join
 from trio_gossip._runtime.stop_timer import WAKE_SECONDS
 from trio_gossip.testing.scheduling import repeatable_scheduling
 from trio_gossip_transports import EncryptedTransport, Key, Keyring, MemoryNetwork
@@ -353,6 +354,8 @@ async def test_a_task_of_the_member_that_outlives_its_nursery_opens_no_connectio
         pass
     with pytest.raises(ClusterStoppedError):
         await a._driver.rpc_client.ask(scene.b.local, "forever", b"")
+    with pytest.raises(ClusterStoppedError):
+        await first_join(a, ["10.0.0.2"])
 
 
 @pytest.mark.history(6, quick=1)

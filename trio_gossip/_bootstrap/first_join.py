@@ -22,7 +22,7 @@ from trio_gossip._util.logs import get_logger
 from trio_gossip._util.nursery import ProtectedNursery
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Awaitable, Callable, Sequence
 
     from trio_gossip._api.cluster import Cluster
 
@@ -50,6 +50,13 @@ async def first_lease(member: Cluster[Any]) -> None:
     if member.config.quorum:
         with trio.move_on_after(FIRST_LEASE_SECONDS), suppress(ClusterStoppedError):
             await member.wait_ready()
+
+
+async def _start_task(member: Cluster[Any], function: Callable[[], Awaitable[None]]) -> None:
+    """Start a task that belongs to the member, or raise ClusterStoppedError."""
+    driver = member._driver  # pyright: ignore[reportPrivateUsage] - private to the package
+    await driver.check_running()  # the transport may have failed while the web page was opening
+    driver.nursery.start_soon(function)
 
 
 async def first_join(
@@ -117,7 +124,7 @@ async def first_join(
 
     if not (seeds or neighbours):
         return
-    member._driver.nursery.start_soon(join)  # pyright: ignore[reportPrivateUsage] - private to the package
+    await _start_task(member, join)
     with trio.move_on_after(JOIN_SECONDS):
         await ended.wait()
     is_waiting = False

@@ -160,3 +160,12 @@ async def test_another_users_process_is_reported_once_if_it_was_joined_unasked_a
         await finder.search_own_host()
     await run_some_rounds(finder)
     assert len(host.remarks) == warnings
+
+
+async def test_a_refused_join_that_outlives_the_finder_starts_no_search(autojump_clock, host):
+    """The finder's nursery can close a step before the driver knows of the stop."""
+    finder = finder_of(host, SEED)
+    async with finder.joining():
+        await run_some_rounds(finder)
+        finder.record_dial(Address(SEED, FIRST), WRONG_KEY)
+    assert finder.finding.doubts(is_established=False)

@@ -125,18 +125,23 @@ class Finder(Feature):
                 self._is_running = True
                 self._hold_signpost()
                 task_status.started()
-                while True:
-                    with trio.move_on_after(self.finding.next_pause()) as self._pause:
-                        await trio.sleep_forever()
-                    has_elapsed = self._pause.deadline <= trio.current_time()
-                    if has_elapsed and not self._draining.is_over:
-                        await self._run_periodic_round()
+                await self._run_rounds()
         finally:
-            self._is_running = False
             if beacons is not None:
                 beacons.locator.respond = None
             if self._signpost is not None:
                 self._signpost.release()
+
+    async def _run_rounds(self) -> None:
+        try:
+            while True:
+                with trio.move_on_after(self.finding.next_pause()) as self._pause:
+                    await trio.sleep_forever()
+                has_elapsed = self._pause.deadline <= trio.current_time()
+                if has_elapsed and not self._draining.is_over:
+                    await self._run_periodic_round()
+        finally:
+            self._is_running = False  # before the nursery closes, which may precede the driver's
 
     async def _run_periodic_round(self) -> None:
         self._hold_signpost()
@@ -233,6 +238,8 @@ class Finder(Feature):
         doubts = finding.doubts(is_established=self._is_established)
         if not doubts and not finding.wait_seconds(trio.current_time()):
             self._conclude()
+            return
+        if not self._is_running:  # the join has been cancelled together with the member
             return
 
         concluded = trio.Event()
