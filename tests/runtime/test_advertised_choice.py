@@ -2,6 +2,7 @@
 
 import math
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -153,6 +154,21 @@ async def test_a_host_that_has_lost_its_address_does_not_count_as_behind_nat(sta
 async def test_a_member_behind_nat_follows_a_name_that_resolved_late(stage):
     await stage.start(ROUTED, is_resolved=False)
     assert await stage.run_round(FIRST) == FIRST
+    (remark,) = stage.remarks
+    assert "both can run the same job" in remark.text
+    assert await stage.run_round(SECOND) == SECOND
+
+
+async def test_a_name_that_resolves_late_to_this_host_gives_no_warning(stage):
+    await stage.start(BRIDGE, is_resolved=False)
+    assert await stage.run_round(ROUTED) == ROUTED
+    assert stage.remarks == []
+
+
+async def test_a_member_whose_transport_knows_no_address_trusts_the_name(stage):
+    stage.transport.locator = None
+    stage.transport.address_for = Mock(side_effect=OSError("no suitable address"))
+    await stage.start(FIRST)
     assert await stage.run_round(SECOND) == SECOND
 
 

@@ -8,13 +8,7 @@ A member therefore moves only while the others cannot reach it, and never from a
 host to a foreign one. Behind NAT every public address is foreign, so there it trusts the name. So
 it does for the name's first answer, even if that comes after the start.
 
-A running member ignores a failed lookup, ``0.0.0.0``, another member's address, and an address
-family on which it does not listen. It accepts a loopback address only in place of another one.
-
-A member that is alone or cut off gets no reports, so it follows its name only once it has contact
-again. ``reached`` counts traffic to any address of the member, so it does not prove that a new one
-works. The wire formats of memberlist and Serf lack that check, so there a member whose address has
-changed may need a restart.
+A member that is cut off gets no reports, so it follows its name only once it has contact again.
 """
 
 from __future__ import annotations
@@ -49,6 +43,8 @@ _FAILED_CHECKS: Final = 4
 partition it does so too, but only until the others have received its refutation.
 """
 
+_TWO_RUNNERS: Final = "if its successor is there, stop this process, or both can run the same job"
+
 
 class AdvertisedName:
     """The component that looks up this member's host name while it needs another address."""
@@ -73,13 +69,11 @@ class AdvertisedName:
             if not self._needs_address():
                 continue
             addresses = await self._look_up()
-            if not self._needs_address():  # a slow lookup can outlast the trouble
-                continue
-            if not addresses:
+            if not addresses or not self._needs_address():  # a slow lookup can outlast the trouble
                 continue
             with suppress(ConfigError):  # a custom transport can resolve a name to anything
                 if self._is_unresolved:
-                    self._driver.advertise(self._choose(addresses))
+                    self._take_first_answer(self._choose(addresses))
                 else:
                     self._follow(addresses)
 
@@ -132,6 +126,13 @@ class AdvertisedName:
         own_name = engine.local.name
         return any(peer.address == address and peer.name != own_name for peer in engine.members())
 
+    def _take_first_answer(self, address: Address) -> None:
+        was_own = self._is_own(self._driver.engine.local.address)
+        self._driver.advertise(address)
+        if was_own and not self._is_own(address):
+            text = f"advertise {self._name}: this member now advertises {address}; {_TWO_RUNNERS}"
+            self._driver.remark(Remark(f"advertised {address}", text))
+
     def _follow(self, addresses: list[Address]) -> None:
         """Move to a better address of the name, or warn if it may be that of a successor."""
         # A name can also list a predecessor's address, or an interface that no peer reaches.
@@ -158,7 +159,7 @@ class AdvertisedName:
         self._failed_checks = 0
         text += f", so it now advertises {address}"
         if not self._is_own(address):
-            text += "; if its successor is there, stop this process, or both can run the same job"
+            text += f"; {_TWO_RUNNERS}"
         self._driver.remark(Remark(f"advertised {address}", text))
 
     def _choose(self, addresses: list[Address]) -> Address:
@@ -169,11 +170,13 @@ class AdvertisedName:
         same_family = (found for found in addresses if _is_ipv6(found) == _is_ipv6(current))
         return next(same_family, addresses[0])
 
-    def _host_towards_peers(self) -> str:
+    def _host_towards_peers(self) -> str | None:
         """Return the host that this member would advertise if it had been given no name."""
         engine = self._driver.engine
         peers = [peer.address for peer in engine.members() if peer.name != engine.local.name]
-        return self._driver.transport.address_for(peers, keep=False).host
+        with suppress(OSError):  # a custom transport need not know its address
+            return self._driver.transport.address_for(peers, keep=False).host
+        return None
 
     def _is_own(self, address: Address) -> bool:
         """Return whether this member listens on the host of an address."""
