@@ -1,6 +1,7 @@
 """The code that both adapters share, which needs neither framework."""
 
 import sys
+from enum import Enum, StrEnum
 from importlib import import_module
 
 import pytest
@@ -60,3 +61,18 @@ def test_variables_override_the_defaults_of_an_adapter(variables, bind, monkeypa
 def test_an_unknown_option_is_reported_when_the_adapter_is_created(guess, meant):
     with pytest.raises(TypeError, match=f"did you mean '{meant}'"):
         _member.ProcessMember({guess: 1}, ["capacity"])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("module", "adapter", "argument"),
+    [("channels", "GossipChannelLayer", "prefix"), ("socketio", "GossipManager", "channel")],
+)
+def test_an_adapter_warns_if_an_enums_label_names_its_topics(module, adapter, argument, caplog):
+    pytest.importorskip(module)
+    create = getattr(import_module(f"trio_gossip.contrib.{module}"), adapter)
+    create(**{argument: StrEnum("Apps", {"CHAT": "chat"}).CHAT})
+    assert caplog.messages == []
+    create(**{argument: Enum("Apps", {"CHAT": "chat"}, type=str).CHAT})
+    (warning,) = caplog.messages
+    assert "pass the text 'Apps.CHAT'" in warning

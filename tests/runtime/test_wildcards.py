@@ -3,7 +3,7 @@
 import pytest
 
 from trio_gossip import start_member
-from trio_gossip._runtime.wildcards import WILDCARD_WARNINGS_MAX
+from trio_gossip._util.warn_once import WARNINGS_MAX
 
 USES = {
     "subscribe": lambda cluster, name: cluster.subscribe("other", name),
@@ -50,9 +50,9 @@ async def test_a_star_still_matches_itself(gossip_network):
 
 async def test_generated_names_do_not_flood_the_log(gossip_network, caplog):
     async with gossip_network.clusters("a") as (a,):
-        for number in range(2 * WILDCARD_WARNINGS_MAX):
+        for number in range(2 * WARNINGS_MAX):
             a.shared.items(f"user/{number}/*")
-    assert len(warnings_in(caplog)) == WILDCARD_WARNINGS_MAX
+    assert len(warnings_in(caplog)) == WARNINGS_MAX
 
 
 @pytest.mark.parametrize("method", ["ask_all", "ask_all_json"])

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import math
 from typing import TYPE_CHECKING, Any, Final
 
 import attrs
 
 from trio_gossip._model.booleans import as_boolean
+from trio_gossip._model.counts import check_count
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._runtime.jobs.cron import Cron
 from trio_gossip._util.logs import get_logger
@@ -42,8 +44,10 @@ class SpecMaker:
         sticky: bool,
         is_added: bool,
     ) -> None:
-        if majority_of is not None and majority_of < 1:
-            raise LocalProtocolError(f"majority_of={majority_of} must be at least 1")
+        if majority_of is not None:
+            check_count("majority_of", majority_of)
+            if majority_of == math.inf:
+                raise LocalProtocolError("majority_of=inf must be the number of voters")
         if majority_of is None and voters is not None:
             raise LocalProtocolError(
                 "voters needs majority_of, the number of members with that tag"

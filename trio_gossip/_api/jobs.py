@@ -10,6 +10,7 @@ from trio_gossip._api.owners import OwnersMixin
 from trio_gossip._runtime.jobs.function import JobFunction, await_outcome
 from trio_gossip._runtime.jobs.reports import logging_mistakes
 from trio_gossip._runtime.jobs.status import JobStatus, status_of, statuses
+from trio_gossip._util.enums import label_warning
 
 if TYPE_CHECKING:
     from zoneinfo import ZoneInfo
@@ -303,7 +304,24 @@ class JobsMixin(OwnersMixin):
         self._check_key_and_tag(key, tag)
         self._check_key_and_tag(key, voters)
         wire = self._driver.config.wire
+        if wire == "native":  # the other protocols only rank the key's value
+            self._warn_of_enums(key, tag)
         return SpecMaker(wire, key, tag, majority_of, voters, sticky=sticky, is_added=is_added)
+
+    def _warn_of_enums(self, key: str, tag: Tag) -> None:
+        """Warn of each enum whose label becomes part of a job's name."""
+        warn = self._driver.enum_warnings.warn
+        warn(label_warning("a job's key", key))
+        if tag is None:
+            return
+        parts = [tag] if isinstance(tag, str) else [*tag.keys(), *tag.values()]
+        for part in parts:
+            # Members are still chosen by the value, so the label alone would match nobody.
+            advice = (
+                f"to keep the job's history, keep the enum, or use the text {format(part)!r} both"
+                " here and in the members' tags"
+            )
+            warn(label_warning("the tag in a job's name", part, advice))
 
     def _check_key_and_tag(self, key: str, tag: Tag) -> None:
         """Raise the error that :meth:`owners` raises for an invalid key or tag."""

@@ -1,20 +1,20 @@
-"""The check of an argument that is a count, and in whose place people tend to pass a filter."""
+"""The check of an argument that is a count."""
 
 from __future__ import annotations
 
 from trio_gossip._model.errors import LocalProtocolError
 
 
-def check_count(name: str, value: float, *, advice: str) -> None:
+def check_count(name: str, value: float, *, advice: str = "convert text with int()") -> None:
     """Check that the argument ``name`` is a number, and at least 1.
 
     Raises:
         TypeError: ``value`` is not a number. The message ends with ``advice``.
-        LocalProtocolError: ``value`` is below 1.
+        LocalProtocolError: ``value`` is below 1, or NaN.
     """
     try:
-        is_too_low = value < 1  # no isinstance, because programs pass any kind of number
+        is_enough = value >= 1  # no isinstance, because programs pass any kind of number
     except TypeError:
         raise TypeError(f"{name} must be a number, not {value!r}; {advice}") from None
-    if is_too_low:
+    if not is_enough:
         raise LocalProtocolError(f"{name}={value} must be at least 1")

@@ -103,7 +103,11 @@ def changed_tags(meta: bytes, changes: Mapping[str, str | None], *, serf: bool =
     tags: dict[str, str | None] = {**unpack_tags(meta)}
     if meta and not tags and meta != NO_SERF_TAGS:
         raise ValueError("this member has metadata that is not tags, which tags would replace")
-    tags.update(changes)
+    try:
+        tags.update(changes)
+    except ValueError:
+        text = f"changes must be a mapping such as {{'role': 'web'}}, not {changes!r}"
+        raise ValueError(text) from None
     left = {name: value for name, value in tags.items() if value is not None}
     return pack_tags(left, serf=serf)
 
@@ -127,6 +131,21 @@ def has_tags(meta: bytes, wanted: Mapping[str, str] | str) -> bool:
     if not isinstance(wanted, Mapping):  # pyright: ignore[reportUnnecessaryIsInstance]
         raise TypeError(f"tag must be a string or a mapping, not {type(wanted).__name__}")
     return all(_look_up(meta, name) == value for name, value in wanted.items())
+
+
+def filter_warning(wanted: Mapping[str, object] | str | None) -> str | None:
+    """Return a warning if a filter has a value that no tag can equal, or else None."""
+    if not isinstance(wanted, Mapping):
+        return None
+    for name, value in wanted.items():
+        # None matches the members that lack the tag.
+        if value is not None and not isinstance(value, str):
+            # The text leaves the value out, so that a loop over many shards warns only once.
+            return (
+                f"the filter for the tag {name!r} matches no member, because tags are text:"
+                f" pass one str as its value, not {type(value).__name__}"
+            )
+    return None
 
 
 @lru_cache(maxsize=LOOKUPS_CACHED)

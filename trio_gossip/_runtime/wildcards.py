@@ -8,14 +8,9 @@ from __future__ import annotations
 
 from typing import Final, Literal, TypeAlias
 
-from trio_gossip._util.logs import get_logger
+from trio_gossip._util.warn_once import WarnOnce
 
 NameKind: TypeAlias = Literal["topic", "room", "prefix", "tag"]
-
-WILDCARD_WARNINGS_MAX: Final = 32
-"""Maximum number of topics, rooms, prefixes and tags ending in ``*`` about which a member warns.
-Further ones are not logged.
-"""
 
 _ADVICE: Final = {
     "topic": "subscribe to each topic by its full name, or publish on one common topic",
@@ -23,8 +18,6 @@ _ADVICE: Final = {
     "prefix": "leave it out to get every key that starts with the rest",
     "tag": "pass {} to ask every member, or only a tag's name to accept any value",
 }
-
-logger = get_logger("trio_gossip.driver")
 
 
 def wildcard_warning(kind: NameKind, name: str, map_name: str | None = None) -> str | None:
@@ -38,15 +31,9 @@ def wildcard_warning(kind: NameKind, name: str, map_name: str | None = None) -> 
     return f"the * in the {kind} {name!r:.300} is not a wildcard: {_ADVICE[kind]}"
 
 
-class WildcardWarnings:
-    """The warnings that one member has logged."""
-
-    def __init__(self) -> None:
-        self._logged: set[str] = set()
+class WildcardWarnings(WarnOnce):
+    """The warnings about wildcards that one member has logged."""
 
     def check(self, kind: NameKind, name: str, map_name: str | None = None) -> None:
         """Warn at the first use of a name that looks like a wildcard. Any thread may call this."""
-        text = wildcard_warning(kind, name, map_name)
-        if text and text not in self._logged and len(self._logged) < WILDCARD_WARNINGS_MAX:
-            self._logged.add(text)
-            logger.warning("%s", text)
+        self.warn(wildcard_warning(kind, name, map_name))

@@ -9,6 +9,8 @@ import asyncio
 from typing import TYPE_CHECKING, Any, cast
 
 from trio_gossip import LocalProtocolError
+from trio_gossip._util.enums import label_warning
+from trio_gossip.contrib import _losses
 from trio_gossip.contrib._member import ProcessMember
 from trio_gossip.contrib._router import CHANNEL_BYTES_MAX, Router, pack, unpack
 
@@ -67,6 +69,8 @@ class GossipChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # the base ha
         base: Any = super()  # its stubs allow neither a float nor the compiled list that it needs
         compiled = base.compile_capacities(channel_capacity or {})
         base.__init__(expiry=expiry, capacity=capacity, channel_capacity=compiled)
+        if warning := label_warning("a channel layer's prefix", prefix):
+            _losses.logger.warning("%s", warning)
         self._prefix = prefix
         own = ("prefix", "expiry", "capacity", "channel_capacity")
         self._member = ProcessMember(options, own, f"prefix={prefix!r}")

@@ -15,6 +15,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from trio_gossip import LocalProtocolError
 from trio_gossip._model.booleans import as_boolean
+from trio_gossip._util.enums import label_warning
+from trio_gossip.contrib import _losses
 from trio_gossip.contrib._member import ProcessMember
 from trio_gossip.contrib._rooms import RoomTopics
 
@@ -91,6 +93,8 @@ class _OnTopics:
         write_only = as_boolean("write_only", write_only)
         base: Any = super()
         base.__init__(channel=channel, write_only=write_only, logger=logger, json=json)
+        if warning := label_warning("a client manager's channel", channel):
+            _losses.logger.warning("%s", warning)
         own = ("channel", "write_only", "logger", "json")
         self._member = ProcessMember(options, own, f"channel={channel!r}")
         self._topics: RoomTopics | None = None

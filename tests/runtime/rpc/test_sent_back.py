@@ -100,7 +100,7 @@ async def test_the_warning_advises_no_limit_that_is_already_set(stage):
     await stage.call(waited=6, name="limited")
     without_limit, with_limit = remarks
     assert "a small limit" in without_limit.text
-    assert with_limit.text.endswith("; compute outside of the event loop, or add members")
+    assert "a small limit" not in with_limit.text
 
 
 @on_each_kind

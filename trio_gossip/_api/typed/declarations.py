@@ -15,6 +15,7 @@ from trio_gossip._api.typed.error_codec import ErrorCodec
 from trio_gossip._model.error_groups import errors_in
 from trio_gossip._model.errors import AnswerError, DeclaredError, LocalProtocolError
 from trio_gossip._model.members import name_error
+from trio_gossip._util.enums import plain_text
 from trio_gossip._util.exports import exported_from
 
 if TYPE_CHECKING:
@@ -53,6 +54,7 @@ class BaseCall(Generic[Request, Response_co]):
         *,
         errors: Iterable[type[Exception]] = (),
     ) -> None:
+        name = plain_text(name)
         _check_name("call", name)
         self.name = name
         self._request = Codec(request, f"the request of the call {name!r}")
@@ -149,6 +151,7 @@ class _Template:
     """A name that may have variable parts in braces, and the type of what it names."""
 
     def __init__(self, what: str, name: str, kind: object) -> None:
+        name = plain_text(name)
         _check_name(what, name)
         try:
             parsed = string.Formatter().parse(name)

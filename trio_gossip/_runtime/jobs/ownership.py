@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import trio
 
 from trio_gossip._model.members import MemberState
-from trio_gossip._model.tags import has_tags
+from trio_gossip._model.tags import filter_warning, has_tags
 from trio_gossip._runtime.host import Feature
 from trio_gossip._runtime.jobs.ranking import Ranking, hash_name
 from trio_gossip._util.lru import LRUDict
+from trio_gossip._util.warn_once import WarnOnce
 from trio_gossip.engine.outputs import Remark
 
 if TYPE_CHECKING:
@@ -50,6 +51,7 @@ class Ownership(Feature):
         """The blocks of :meth:`until_owner_changes`, and whether this member owns each job."""
         self._checked: tuple[int, bool] | None = None
         """The engine's ``version`` and ``is_isolated`` when the blocks were last checked."""
+        self.filter_warnings = WarnOnce()
 
     def ranking(self, tag: Tag) -> Ranking:
         """Return the ranking of the members that have a tag."""
@@ -69,8 +71,12 @@ class Ownership(Feature):
     def _find(self, tag: Tag) -> _Tagged:
         """Return the members that have a tag, from the cache unless the membership has changed."""
         engine = self._host.engine
-        cache_key = frozenset(tag.items()) if isinstance(tag, Mapping) else tag
-        known = self._tagged.get(cache_key)
+        try:
+            cache_key = frozenset(tag.items()) if isinstance(tag, Mapping) else tag
+            known = self._tagged.get(cache_key)
+        except TypeError:  # a list of tags or of values
+            text = f"tag must be a string, or a mapping with one string for each name, not {tag!r}"
+            raise TypeError(text) from None
         if known is None or known.version != engine.version:
             known = self._collect(tag, known)
             self._tagged.put(cache_key, known, RANKINGS_MAX)
@@ -79,6 +85,7 @@ class Ownership(Feature):
     def _collect(self, tag: Tag, stale: _Tagged | None) -> _Tagged:
         """Look up the members that have a tag."""
         engine = self._host.engine
+        self.filter_warnings.warn(filter_warning(tag))
         found = [member for member in engine.members() if tag is None or has_tags(member.meta, tag)]
         names = tuple(sorted(member.name for member in found))
         if stale is not None and stale.ranking.names == names:

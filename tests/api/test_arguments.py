@@ -1,0 +1,338 @@
+"""Enums of text, filters and counts, as ordinary programs pass them to the public methods.
+
+Each row of a table is a call on the member "a", on trio and on asyncio. It and its peer "b" have
+the tags ``role=web`` and ``shard=3``, and the handlers "echo" and "items".
+"""
+
+import inspect
+import math
+from contextlib import suppress
+from datetime import timedelta
+from enum import Enum, StrEnum
+
+import anyio
+import pytest
+
+from trio_gossip import Call, LocalProtocolError, QuestionRefusedError, SharedValue, Topic
+from trio_gossip.testing import AsyncioNetwork, GossipNetwork
+
+
+def str_enum(value):
+    return StrEnum("Names", {"LABEL": value}).LABEL
+
+
+def mixed_enum(value):
+    return Enum("Names", {"LABEL": value}, type=str).LABEL
+
+
+async def echo(question):
+    return question.payload
+
+
+async def items(_question):
+    yield b"item"
+
+
+async def nothing():
+    pass
+
+
+@pytest.fixture(params=["trio", pytest.param("asyncio", marks=pytest.mark.long)])
+def play(request):
+    """Return a function that makes a row's call in a new cluster, and returns its result."""
+
+    async def main(network, row, argument):
+        async with network.clusters("a", "b", tags={"role": "web", "shard": "3"}) as (a, b):
+            for member in (a, b):
+                member.answers("echo")(echo)
+                member.answers("items")(items)
+            with anyio.fail_after(60):
+                result = row(a, b, argument)
+                return await result if inspect.isawaitable(result) else result
+
+    def play(row, argument):
+        network = GossipNetwork(0) if request.param == "trio" else AsyncioNetwork(0)
+        return network.run(main, network, row, argument)
+
+    return play
+
+
+def rows_of(table):
+    return pytest.mark.parametrize("row", table.values(), ids=table.keys())
+
+
+async def read_all(block):
+    async with block as responses:
+        return sorted([response async for response in responses])
+
+
+def names_of(members):
+    return [member.name for member in members]
+
+
+# -- text ---------------------------------------------------------------------------------
+
+
+async def register(a, b, text):
+    b.answers(text("new"))(echo)
+    b.answers(text("stream"))(items)
+    return await a.ask("b", "new", b"1"), list(b._driver.rpc_server.by_name)
+
+
+async def be_refused(a, _b, text):
+    with pytest.raises(QuestionRefusedError) as caught:
+        await a.ask("b", text("unknown"))
+    return str(caught.value)
+
+
+async def publish(a, b, text):
+    with b.subscribe(text("news")) as messages:
+        await anyio.sleep(1)
+        a.publish(text("news"), b"1")
+        a.publish(Topic(text("news"), int), 2)
+        return [(await anext(messages)).payload for _ in range(2)]
+
+
+async def write(a, b, text):
+    a.state.set_text(text("key"), text("value"))
+    a.shared.set(SharedValue(text("key"), int), 1)
+    a.expiring(text("map"), ttl=60).set_text(text("key"), text("value"))
+    await anyio.sleep(1)
+    expiring = b.expiring("map", ttl=60)
+    return b.state.get("key", text("a")), b.shared.items(text("k")), expiring.get("key")
+
+
+async def enter(a, b, text):
+    with a.presence.enter(text("room"), text("ann")):
+        await anyio.sleep(1)
+        return b.presence.list("room")
+
+
+async def send(a, b, text):
+    await a.ping(text("b"))
+    with b.events() as events:
+        a.send(text("b"), b"1")
+        await a.send_reliable(text("b"), b"2")
+        return sorted([(await anext(events)).payload for _ in range(2)])
+
+
+def update_tags(a, _b, text):
+    a.update_tags({text("zone"): text("west")})
+    return a.local.meta
+
+
+TEXTS = {
+    "answers": register,
+    "ask": lambda a, b, text: a.ask(text("b"), text("echo"), b"1"),
+    "ask_any": lambda a, b, text: a.ask_any(text("role=web"), text("echo"), b"1"),
+    "ask_owner": lambda a, b, text: a.ask_owner(text("key"), text("echo"), b"1"),
+    "ask_json": lambda a, b, text: a.ask_json("b", text("echo"), text("value")),
+    "ask_all": lambda a, b, text: read_all(a.ask_all({"role": text("web")}, text("echo"))),
+    "stream": lambda a, b, text: read_all(a.stream("b", text("items"))),
+    "a refusal": be_refused,
+    "Call": lambda a, b, text: Call(text("echo"), int, int),
+    "Topic": lambda a, b, text: Topic(text("news/{room}"), int),
+    "members": lambda a, b, text: names_of(a.members(tag={text("role"): text("web")})),
+    "owners": lambda a, b, text: [names_of(a.owners(text(key))) for key in "abcdefgh"],
+    "update_tags": update_tags,
+    "messages": send,
+    "topics": publish,
+    "keys": write,
+    "presence": enter,
+}
+
+
+@rows_of(TEXTS)
+def test_an_enum_of_text_stands_for_its_value(play, row, caplog):
+    # Unlike ==, the repr tells an enum from its value, as logs, metrics and spans would.
+    expected = repr(play(row, str))
+    assert repr(play(row, str_enum)) == expected
+    assert repr(play(row, mixed_enum)) == expected
+    assert caplog.messages == []
+
+
+async def job_names(a, key, tag=None):
+    for _ in range(2):
+        await a.run_once(key, nothing, tag=tag)
+    return [f"{job.key} {job.tag}" for job in a.jobs()]
+
+
+async def replica_names(a, _b, text):
+    await a.replicate(text("words"), snapshot=bytes, merge=len)
+    return list(a._driver.rpc_server.by_name)
+
+
+STORED_NAMES = {
+    "a job's key": lambda a, b, text: job_names(a, text("schema-7")),
+    "a job's tag": lambda a, b, text: job_names(a, "schema-7", text("role=web")),
+    "its name": lambda a, b, text: job_names(a, "schema-7", {text("role"): "web"}),
+    "its value": lambda a, b, text: job_names(a, "schema-7", {"role": text("web")}),
+    "a replica": replica_names,
+}
+
+
+@rows_of(STORED_NAMES)
+def test_a_name_from_an_enums_label_stays_and_gets_one_warning(play, row, caplog):
+    assert play(row, str_enum) == play(row, str)
+    assert caplog.messages == []
+    assert "Names.LABEL" in play(row, mixed_enum)[-1]
+    (warning,) = caplog.messages
+    assert "the text 'Names.LABEL'" in warning
+
+
+async def test_the_advised_texts_keep_what_a_store_holds(gossip_network, caplog):
+    runs = []
+    merged = []
+
+    async def migrate():
+        runs.append("migrated")
+
+    async def run_member(key, role, replica):
+        async with gossip_network.cluster("a", store="a.db", tags={"role": role}) as a:
+            await a.run_once(key, migrate, tag={"role": role})
+            await a.replicate(replica, snapshot=lambda: b"state", merge=merged.append, save=True)
+
+    await run_member(mixed_enum("schema-7"), mixed_enum("web"), mixed_enum("words"))
+    assert "stop all members, and then pass the text 'words'" in caplog.text
+    assert merged == []
+    await run_member("Names.LABEL", "Names.LABEL", "words")
+    assert runs == ["migrated"]
+    assert merged == [b"state"]
+
+
+@pytest.mark.history(6, quick=1)
+async def test_a_job_has_one_runner_at_most_while_members_change_to_the_advised_text(
+    gossip_network,
+):
+    """The two keys name one job, but rank the members differently."""
+    key = Enum("Jobs", {f"J{gossip_network.seed}": "billing"}, type=str)("billing")
+    runners = []
+
+    async def job(name):
+        runners.append(name)
+        try:
+            await anyio.sleep_forever()
+        finally:
+            runners.remove(name)
+
+    async with gossip_network.clusters("a", "b", "c") as members:
+        handles = [member.add_singleton(key, job, member.local.name) for member in members]
+        for member, handle in zip(members, handles, strict=True):
+            handle.remove()
+            await anyio.sleep(1)
+            member.add_singleton(format(key), job, member.local.name)
+            for _ in range(30):
+                await anyio.sleep(0.5)
+                assert len(runners) <= 1
+        assert len(runners) == 1
+
+
+async def test_memberlists_protocol_names_no_job_by_a_label(gossip_network, caplog):
+    async with gossip_network.cluster("a", wire="memberlist") as a:
+        a.add_singleton(mixed_enum("billing"), anyio.sleep_forever)
+    assert "enum" not in caplog.text
+
+
+# -- filters ------------------------------------------------------------------------------
+
+
+async def runs_of_job(a, **options):
+    runs = []
+
+    async def job():
+        runs.append("run")
+
+    with anyio.move_on_after(15):
+        await a.run_once("job", job, **options)
+    return runs
+
+
+FILTERS = {
+    "members": lambda a, b, tag: a.members(tag=tag) + a.members(tag=tag),
+    "owners": lambda a, b, tag: a.owners("key", tag=tag) + a.owners("key", tag=tag),
+    "ask_all": lambda a, b, tag: read_all(a.ask_all(tag, "echo")),
+    "a job's tag": lambda a, b, tag: runs_of_job(a, tag=tag),
+    "its voters": lambda a, b, tag: runs_of_job(a, voters=tag, majority_of=2),
+}
+
+
+@rows_of(FILTERS)
+def test_a_filter_that_can_never_match_gets_one_warning(play, row, caplog):
+    assert play(row, {"shard": "3", "gpu": None})
+    assert caplog.messages == []
+    assert not play(row, {"shard": 3})
+    assert caplog.text.count("the filter for the tag 'shard' matches no member") == 1
+
+
+@pytest.mark.parametrize("tag", [{"role": ["web", "api"]}, ["role=web"]], ids=str)
+def test_a_list_in_a_filter_is_explained(play, tag):
+    with pytest.raises(TypeError, match="tag must be a string, or a mapping with one string"):
+        play(FILTERS["owners"], tag)
+
+
+def test_update_tags_says_that_it_takes_a_mapping(play):
+    with pytest.raises(LocalProtocolError, match="changes must be a mapping"):
+        play(lambda a, b, changes: a.update_tags(changes), "role=web")
+
+
+# -- counts -------------------------------------------------------------------------------
+
+WRONG = ["2", timedelta(seconds=2), 0, math.nan]
+
+
+@pytest.mark.parametrize(
+    ("name", "call", "also_wrong"),
+    [
+        pytest.param("limit", lambda a, n: a.answers("x", limit=n)(echo), [None], id="answers"),
+        pytest.param("limit", lambda a, n: a.answers("x", limit=n)(items), [None], id="a stream"),
+        pytest.param("limit", lambda a, n: a.events(n), [None], id="events"),
+        pytest.param("limit", lambda a, n: a.subscribe("x", limit=n), [None], id="subscribe"),
+        pytest.param("count", lambda a, n: a.owners("key", n), [None, 1.5, math.inf], id="owners"),
+        pytest.param(
+            "majority_of",
+            lambda a, n: a.add_every("job", 5, nothing, majority_of=n),
+            [math.inf],
+            id="add_every",
+        ),
+    ],
+)
+def test_a_wrong_number_fails_at_its_call_by_name(play, name, call, also_wrong):
+    def try_each(a, _b, numbers):
+        for number in numbers:
+            with pytest.raises((TypeError, LocalProtocolError), match=f"^{name}"):
+                call(a, number)
+
+    play(try_each, WRONG + also_wrong)
+
+
+async def count_admitted(a, b, limit):
+    """Return how many of three concurrent calls a handler with this limit accepts."""
+    admitted = []
+
+    @b.answers("slow", limit=limit)
+    async def slow(question):
+        admitted.append(question)
+        await anyio.sleep(1)
+
+    async def call():
+        with suppress(QuestionRefusedError):
+            await a.ask("b", "slow")
+
+    async with anyio.create_task_group() as calls:
+        for _ in range(3):
+            calls.start_soon(call)
+    return len(admitted)
+
+
+@pytest.mark.parametrize(
+    ("row", "number", "expected"),
+    [
+        pytest.param(count_admitted, math.inf, 3, id="limit=inf"),
+        pytest.param(count_admitted, 2.0, 2, id="limit=2.0"),
+        pytest.param(count_admitted, 1.5, 2, id="limit=1.5"),
+        pytest.param(lambda a, b, n: len(a.owners("key", n)), 2.0, 2, id="count=2.0"),
+        pytest.param(lambda a, b, n: runs_of_job(a, majority_of=n), 2.0, ["run"], id="majority_of"),
+    ],
+)
+def test_a_float_works_as_a_count(play, row, number, expected):
+    assert play(row, number) == expected

@@ -1,0 +1,35 @@
+"""Enums of text, which programs pass wherever the API takes a ``str``.
+
+A ``(str, Enum)`` equals its value, but an f-string gives its label, such as ``Jobs.SCHEMA``. The
+names of jobs, replicas and the adapters' topics are built from that label. Stores and older peers
+hold those names, so they must stay as they are, and get a warning.
+"""
+
+from __future__ import annotations
+
+
+def plain_text(text: str) -> str:
+    """Return the value of an enum of text as a plain ``str``, and anything else unchanged."""
+    if type(text) is str:  # a fast path for each call
+        return text
+    if isinstance(text, str):  # pyright: ignore[reportUnnecessaryIsInstance] - untyped callers
+        return str.__str__(text)
+    return text
+
+
+def label_warning(what: str, name: object, advice: str = "") -> str | None:
+    """Return a warning if ``name`` is known by its label, or else None.
+
+    Args:
+        what: What the name is for, such as "a job's key".
+        name: The program's argument.
+        advice: The remedy, unless passing the label as text is all that it takes.
+    """
+    if not isinstance(name, str):
+        return None
+    label = format(name)
+    value = plain_text(name)
+    if label == value:
+        return None
+    advice = advice or f"to keep that name, pass the text {label!r} on all members"
+    return f"as {what}, an enum stands for its label {label!r}, not its value {value!r}; {advice}"
