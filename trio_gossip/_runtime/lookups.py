@@ -29,7 +29,11 @@ OWN_NAME_SECONDS: Final = 2.0
 """Maximum seconds that startup waits for an advertised host name to resolve."""
 
 _NO_SUCH_NAME: Final = (None, socket.EAI_NONAME, getattr(socket, "EAI_NODATA", None))
-"""The error numbers of a definite answer. An error without a number is one too."""
+"""The error numbers of a definite answer. An error without a number is one too.
+
+Some resolvers also give these while the name server is down, as with
+``hosts: files dns myhostname`` in ``/etc/nsswitch.conf``.
+"""
 
 _LEAST_WEIGHT: Final = 1 / 65536
 """Stands in for an SRV record's weight of 0, to which RFC 2782 gives a very small chance."""

@@ -2,6 +2,9 @@
 
 Peers send their writes to the *holder*, the process that they know under a name. Another process
 with that name misses them, and no flush reports it.
+
+That process is not ready until its peers accept it, or the holder has been silent for
+``job_patience``. If peers disagree about the holder, both may be unready until one stops.
 """
 
 from __future__ import annotations
