@@ -158,7 +158,7 @@ class JobsMixin(OwnersMixin):
         """Offer to run a periodic job, whose function runs once per period in the whole cluster.
 
         Periods start at the multiples of ``seconds`` since 1970 (UTC), so 3600 means on the hour.
-        The first run is at the next such time. Runs never overlap, and a period that does not run
+        The first run is at the next such time. Runs are sequential, and a period without a run
         is logged and counted as missed. An exception is logged, and the schedule continues. A
         planned handover waits for a run in progress. See :ref:`periodic-jobs`.
 
@@ -166,6 +166,9 @@ class JobsMixin(OwnersMixin):
 
         With ``again``, a run that raises while its member leaves is repeated too, but a period that
         is older than ``catch_up`` never is.
+
+        A thread that outlasts ``timeout`` keeps its member from running the job again. After a
+        further ``job_patience``, another member takes over, even if the thread is still working.
 
         Args:
             key: As for :meth:`owners`.

@@ -1,4 +1,7 @@
-"""What both adapters do with a running member: publish messages of any size, and receive them."""
+"""What both adapters do with a running member: publish messages of any size, and receive them.
+
+Nothing from the network is unpickled or evaluated.
+"""
 
 from __future__ import annotations
 

@@ -230,6 +230,8 @@ class AsyncGossipManager(_OnTopics, AsyncPubSubManager):  # type: ignore[misc]  
 
     Each process that uses it becomes a cluster member.
 
+    Events travel as JSON, which enlarges binary data by a third and non-ASCII text up to threefold.
+
     Args:
         channel: A name that separates Socket.IO servers that share a cluster.
         write_only: Emit without receiving, for example from a script.

@@ -180,6 +180,8 @@ class _Template:
         An enum stands for its value. A ``/`` separates the parts, so different parts always give
         different names.
 
+        Encode a URL or a path first, for example with ``urllib.parse.quote(url, safe="")``.
+
         Raises:
             ValueError: A part contains ``/``.
         """

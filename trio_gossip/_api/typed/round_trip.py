@@ -3,6 +3,8 @@
 JSON does not say which member of a union was written, and has no infinity. pydantic hides secrets,
 skips some fields when it reads, and runs validators again. Other differences, as between a subclass
 and its declared base, follow from the declared type and are accepted.
+
+This check makes a large call cost two to three times as much as unchecked JSON.
 """
 
 from __future__ import annotations

@@ -4,6 +4,9 @@ A member whose handler raises immediately, or to which no connection can be open
 when the next one starts. Least-request balancing would send it nearly all calls. After a few
 consecutive errors the member is avoided, and tried again later. While it is not avoided, it waits
 for its turn like any other member.
+
+If a live member's TCP port is blocked, a dial fails after ``stream_timeout``. Each call that still
+waits counts as an error, and goes to another member. Every later try delays another call.
 """
 
 from __future__ import annotations

@@ -10,6 +10,8 @@ it is at work. ``docs/internals/wire_services.md`` has the format.
 
 Writes may outrun the link. They then wait in a *backlog*, which keeps each key once, and they take
 turns with a running comparison. So neither a mark nor a comparison waits without end.
+
+During a comparison, new writes get only 128 KiB for each round trip, however fast the link is.
 """
 
 from __future__ import annotations

@@ -9,7 +9,9 @@ An ack does not show that the connection works. It therefore counts only while a
 could still be carrying the data.
 
 Where the kernel reports TCP's state, that corrects the pings in both directions. They may pass
-while the connection is dead, and a full buffer may drop them all while it works.
+while the connection is dead, and a full buffer may drop them all while it works. Only Linux reports
+it, and a proxy hides it. Without it, a flush may wait the full time on a dead connection, or give
+up early because pings were lost.
 """
 
 from __future__ import annotations
