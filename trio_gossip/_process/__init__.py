@@ -5,8 +5,9 @@ frames, or uses a private name of Python or of another library. The package take
 though the existing ones may be corrected. Each module's docstring names the public way that fails,
 and what would let us delete the module.
 
-Each use keeps a promise of the manual, and the member must still run if a private name disappears.
-The promises are in ``docs/reference/process.md``, unless another page is named.
+Each use keeps a promise to programs, and the member must still run if a private name disappears.
+This list has all the promises. Those that an ordinary program meets are also in the manual: in
+``docs/reference/process.md``, unless another page is named.
 
 ``signals``
     * A SIGTERM handler, and the module of the SIGINT handler: SIGTERM drains, then acts as Ctrl-C.
@@ -34,8 +35,7 @@ The promises are in ``docs/reference/process.md``, unless another page is named.
     * Celery's shutdown signal: a worker's member leaves at exit.
     * The name of anyio's backend: a cancelled block is shielded while it drains
       (``operate/shutdown.md``).
-    * OpenTelemetry's key for suppression: a suppressed call has no client span
-      (``operate/monitoring.md``).
+    * OpenTelemetry's key for suppression: a suppressed call has no client span.
 ``fork``
     * Fork hooks: a child does not hold its parent's ports or store, nor reuse its nonces.
     * Trio's thread cache: a worker that uWSGI has forked can start a member
@@ -64,8 +64,7 @@ The promises are in ``docs/reference/process.md``, unless another page is named.
     * Django's connections of a thread: jobs and handlers keep and release them as requests do
       (``guides/frameworks.md``).
 ``django_caches``
-    * The context variable behind Django's cache clients: each worker thread reuses its own clients
-      (``guides/frameworks.md``).
+    * The context variable behind Django's cache clients: each worker thread reuses its own clients.
 ``poller``
     * Three attributes of trio's run loop: the measured speed of calls on asyncio and threads.
 

@@ -4,6 +4,8 @@ Marks have the sender's names and positions. An alias, a validator or a set give
 and only validation knows which. So the receiver reads the JSON a second time without its unset
 fields. That *sparse* value knows what is set, but has the receiver's defaults in place of the
 sender's values, so it serves only to correct the value of the first reading.
+
+The program's validators may therefore run twice for one value.
 """
 
 from __future__ import annotations

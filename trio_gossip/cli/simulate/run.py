@@ -36,6 +36,9 @@ _STARTS_SECONDS: Final = 10.0
 _BEFORE_SECONDS: Final = 2.0
 _CRASHES_SECONDS: Final = 2.0
 _CALM_SECONDS: Final = 5.0
+"""Seconds for which the run goes on after all survivors know of all crashes. It then ends as soon
+as they agree, even before its time limit.
+"""
 
 
 @attrs.frozen(kw_only=True)

@@ -56,7 +56,8 @@ race, and not as unanswered. The handler's member cannot see the winner.
 
 LOSER_SECONDS: Final = 0.1
 """Seconds after an answer of its name within which a withdrawn call is taken for the loser of a
-race. With a longer time, the answers of healthy members would excuse one that hangs.
+race. With a longer time, the answers of healthy members would excuse one that hangs. With over ten
+answers a second, they can do so all the same.
 """
 
 BUILT_IN_PREFIX: Final = "trio-gossip "

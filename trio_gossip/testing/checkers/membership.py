@@ -454,7 +454,7 @@ class LivesApart(Checker):
     of the old process, then the join of the new one. No other event changes a member's ``life``.
     Once the cluster has converged, every member has been told the current ``life`` of every other.
 
-    ``docs/start/concepts.md`` describes this. An unknown ``life`` (0), as reported by peers that
+    ``docs/guides/membership.md`` describes this. An unknown ``life`` (0), as reported by peers that
     do not transmit the field, is ignored.
     """
 
