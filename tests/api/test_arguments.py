@@ -13,7 +13,16 @@ from enum import Enum, StrEnum
 import anyio
 import pytest
 
-from trio_gossip import Call, LocalProtocolError, QuestionRefusedError, SharedValue, Topic
+from trio_gossip import (
+    Call,
+    Config,
+    LocalProtocolError,
+    QuestionRefusedError,
+    SharedValue,
+    Topic,
+    start_member,
+)
+from trio_gossip.services._state.records import Scope
 from trio_gossip.testing import AsyncioNetwork, GossipNetwork
 
 
@@ -98,6 +107,8 @@ async def write(a, b, text):
     a.shared.set(SharedValue(text("key"), int), 1)
     a.expiring(text("map"), ttl=60).set_text(text("key"), text("value"))
     await anyio.sleep(1)
+    for scope in Scope:  # or anti-entropy would compare them again and again
+        assert a._driver.state.replica(scope).digest == b._driver.state.replica(scope).digest
     expiring = b.expiring("map", ttl=60)
     return b.state.get("key", text("a")), b.shared.items(text("k")), expiring.get("key")
 
@@ -132,6 +143,7 @@ TEXTS = {
     "a refusal": be_refused,
     "Call": lambda a, b, text: Call(text("echo"), int, int),
     "Topic": lambda a, b, text: Topic(text("news/{room}"), int),
+    "Config": lambda a, b, text: Config(name=text("c"), cluster=text("shop")),
     "members": lambda a, b, text: names_of(a.members(tag={text("role"): text("web")})),
     "owners": lambda a, b, text: [names_of(a.owners(text(key))) for key in "abcdefgh"],
     "update_tags": update_tags,
@@ -149,6 +161,32 @@ def test_an_enum_of_text_stands_for_its_value(play, row, caplog):
     assert repr(play(row, str_enum)) == expected
     assert repr(play(row, mixed_enum)) == expected
     assert caplog.messages == []
+
+
+@pytest.mark.sockets
+def test_a_member_on_threads_takes_enums_too():
+    text = mixed_enum
+    with start_member(
+        text("a"), text("127.0.0.1:0"), advertise=text("127.0.0.1"), leave_linger=0.0
+    ) as a:
+        a.answers(text("echo"))(lambda question: question.payload)
+        assert a.ask(text("a"), text("echo"), b"1") == b"1"
+        assert a.config.advertise.host == "127.0.0.1"
+
+
+async def test_the_kit_takes_enums_as_names(gossip_network):
+    a, b, c = map(mixed_enum, "abc")
+    async with gossip_network.clusters(a, b), gossip_network.cluster(c, join=a) as member:
+        await gossip_network.crash(b)
+        await member.wait_member(b, state="failed")
+        assert repr(sorted(names_of(member.members()))) == "['a', 'c']"
+
+
+async def test_a_job_with_an_enum_as_its_key_is_found_without_its_tag(gossip_network):
+    async with gossip_network.cluster("a", tags={"role": "web"}) as a:
+        a.add_every(mixed_enum("report"), 3600, nothing, tag="role=web")
+        status = await a.trigger_job(mixed_enum("report"))
+        assert status.key == "Names.LABEL"
 
 
 async def job_names(a, key, tag=None):

@@ -314,15 +314,19 @@ class JobsMixin(OwnersMixin):
     def _warn_of_enums(self, key: str, tag: Tag) -> None:
         """Warn of each enum whose label becomes part of a job's name."""
         warn = self._driver.enum_warnings.warn
-        warn(label_warning("a job's key", key))
+        advice = (
+            "a changed value is still the same job, so give new work a key of plain text; to keep"
+            f" this job's history, pass the text {format(key)!r} on all members"
+        )
+        warn(label_warning("a job's key", key, advice))
         if tag is None:
             return
         parts = [tag] if isinstance(tag, str) else [*tag.keys(), *tag.values()]
         for part in parts:
             # Members are still chosen by the value, so the label alone would match nobody.
             advice = (
-                f"to keep the job's history, keep the enum, or use the text {format(part)!r} both"
-                " here and in the members' tags"
+                f"to keep the job's history, keep the enum, or use the text {format(part)!r} in"
+                " the members' tags and in every filter"
             )
             warn(label_warning("the tag in a job's name", part, advice))
 

@@ -19,6 +19,7 @@ from trio_gossip._bootstrap.security import Security, SecuritySettings
 from trio_gossip._model.addresses import parse_address
 from trio_gossip._process.fork import loading
 from trio_gossip._runtime.stand_in import TEST_MACHINE
+from trio_gossip._util.enums import plain_text
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
@@ -111,7 +112,7 @@ async def assemble(plan: MemberPlan, stop: StopRequest | None = None) -> AsyncGe
         async with _entered(outermost) as transport:
             bound = transport.local_address
             if plan.advertise is not None:
-                address = parse_address(str(plan.advertise), default_port=bound.port)
+                address = parse_address(str(plain_text(plan.advertise)), default_port=bound.port)
                 config = attrs.evolve(config, advertise=address)
             if config.wire != "native" and not may_be_seed(transport, ports, plan.seeds):
                 # Go programs keep dialling a port's previous owner, and would merge two clusters.

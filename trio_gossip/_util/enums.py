@@ -7,12 +7,16 @@ hold those names, so they must stay as they are, and get a warning.
 
 from __future__ import annotations
 
+from typing import TypeVar
 
-def plain_text(text: str) -> str:
+Other = TypeVar("Other")
+
+
+def plain_text(text: Other) -> Other | str:
     """Return the value of an enum of text as a plain ``str``, and anything else unchanged."""
     if type(text) is str:  # a fast path for each call
         return text
-    if isinstance(text, str):  # pyright: ignore[reportUnnecessaryIsInstance] - untyped callers
+    if isinstance(text, str):
         return str.__str__(text)
     return text
 

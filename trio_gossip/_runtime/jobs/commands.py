@@ -71,6 +71,7 @@ class JobCommands:
         names = {*board.jobs, *board.tables.by_job, *filter(self._has_history, board.records.held)}
         if exact in names:
             return exact
+        key = format(key)  # as in the job's name, an enum may stand for its label
         found = sorted(name for name in names if tag is None and split_name(name).key == key)
         if len(found) > 1:
             tags = ", ".join(split_name(name).tag for name in found)
