@@ -308,3 +308,15 @@ def test_pinning_a_key_that_is_not_queued_does_not_pin_its_later_message():
     lane.pin("key")
     lane.put("key", b"message")
     assert lane.find_stranded(set()) == ["key"]
+
+
+@pytest.mark.parametrize(("transmissions", "expected"), [(0, 1), (1, 1), (2, 0)])
+def test_a_drop_is_early_after_at_most_one_transmission(transmissions, expected):
+    drops = Drops()
+    early_drops = Drops()
+    lane = Lane(1, drops, early_drops)
+    lane.put("a", b"first")
+    for _ in range(transmissions):
+        assert fill(lane, 100) == [b"first"]
+    lane.put("b", b"second")
+    assert (drops.count, early_drops.count) == (1, expected)
