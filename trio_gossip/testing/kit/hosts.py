@@ -43,7 +43,7 @@ class HostNetwork(FaultyNetwork):
         """
         check_name(host, "host")
         self._routes.hosts.add(host)
-        self._links.add_host(host)
+        self._add_links(host)
 
     def second_interface(self, host: Place, address: str, *, reachable: bool = True) -> Fault:
         """Give a host a second interface, which has the default route.
