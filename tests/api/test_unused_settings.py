@@ -65,3 +65,31 @@ def test_each_reported_setting_leaves_detection_and_gossip_unchanged(mode, ignor
 def test_a_quorum_gives_probe_timeout_a_use():
     assert describe_unused(Config(name="a", probe_timeout=0.9))
     assert not describe_unused(Config(name="a", probe_timeout=0.9, quorum=["web-1"]))
+
+
+@pytest.mark.parametrize("switch", ["stream_pings", "kernel_evidence"])
+def test_floor_stalled_is_reported_where_a_pause_looks_like_an_outage(switch):
+    (text,) = describe_unused(Config.lan(name="a", floor_stalled=60, **{switch: False}))
+    assert text == (
+        f"floor_stalled=60 has no effect on failure detection with {switch}=False:"
+        " set floor_silent instead"
+    )
+
+
+@pytest.mark.parametrize("profile", PROFILES)
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"floor_stalled": 60},
+        {"stream_pings": False, "kernel_evidence": False},
+        {"stream_pings": False, "floor_stalled": 60, "floor_silent": 60},
+    ],
+)
+def test_floor_stalled_is_not_reported_if_it_holds_or_is_unchanged(profile, changes):
+    assert describe_unused(getattr(Config, profile)(name="a", **changes)) == []
+
+
+def test_floor_silent_is_not_advised_for_a_detector_that_ignores_it():
+    config = Config.lan(name="a", detector="memberlist", stream_pings=False, floor_stalled=60)
+    (text,) = describe_unused(config)
+    assert text.endswith("set suspicion_mult instead")

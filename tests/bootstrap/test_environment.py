@@ -442,6 +442,7 @@ def test_join_may_be_one_string(text, seeds):
         *(("port", "bind"), ("tag", "tags"), ("packet_limit", "packet_bytes_max")),
         *(("cluster_name", "cluster"), ("no_control", "control"), ("from_env", "env")),
         *(("Drain_Timeout", "drain_timeout"), ("seedz", "join")),
+        *(("TCPTimeout", "stream_timeout"), ("retransmit_factor", "retransmit_mult")),
     ],
 )
 def test_a_hint_names_the_argument_that_was_meant(guess, meant):

@@ -70,6 +70,10 @@ def test_a_config_file_may_be_utf_8_or_utf_16_with_either_line_ending(check_conf
         ),
         ("set = {helpers = 2.5}", "helpers must be an integer, not '2.5'"),
         ("set = {floor_silent = '6,5'}", "floor_silent must be a number, such as 2.5, not '6,5'"),
+        ("set = {cold_interval = '200ms'}", "not '200ms'; times are in seconds"),
+        ("set = {helpers = 'many'}", "not 'many'\n"),
+        ("set = {TCPTimeout = 5}", "did you mean 'stream_timeout'?"),
+        ("tcp-timeout = 5", "put it in the [set] table"),
         ("set = {summaries = 'perhaps'}", "summaries must be true or false"),
         ("set = {wire = 'serf'}", "wire has its own option: use --wire"),
         ("[set]\nexpiring_records_max = 5000", "put expiring-records-max at the top of this file"),
@@ -84,6 +88,13 @@ def test_a_config_error_is_reported_with_its_line_number(check_config, text, exp
     output, code = check_config(text)
     assert (code, output.count("\n")) == (2, 1)
     assert expected in output
+
+
+def test_a_check_warns_of_a_setting_without_effect_and_succeeds(check_config, caplog):
+    _, code = check_config(GOOD, "--set", "suspicion_mult=6,floor_silent=6")
+    assert code == 0
+    (warning,) = caplog.messages
+    assert warning.startswith("suspicion_mult=6 has no effect")
 
 
 def test_all_errors_in_a_config_file_are_reported(check_config):

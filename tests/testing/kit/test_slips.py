@@ -65,6 +65,7 @@ async def test_a_collection_of_names_gives_a_one_line_type_error(gossip_network,
     ("changes", "message"),
     [
         ({"nosuch": 1}, "unknown member setting 'nosuch'; see trio_gossip.Config"),
+        ({"tcp_timeout": 1}, "did you mean 'stream_timeout'"),
         (
             {"probe_intervall": 1},
             "unknown member setting 'probe_intervall'; did you mean 'probe_interval'",

@@ -6,7 +6,7 @@ import re
 import tomllib
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from trio_gossip._bootstrap.options.option import hint, normalized, spellings
+from trio_gossip._bootstrap.options.option import hint, normalized, spellings, translated
 from trio_gossip._bootstrap.options.settings import SETTINGS, OwnOptionError
 from trio_gossip._bootstrap.options.table import BY_NAME, OPTIONS
 from trio_gossip._model.errors import ConfigError
@@ -113,7 +113,7 @@ def _option(name: str) -> Option:
         allowed_in_file = [other for other in OPTIONS if not other.is_secret]
         known = spellings(allowed_in_file, _spell)
         # A setting that has an option of its own gets a hint at that option instead.
-        if normalized(name) in SETTINGS.keys() - known.keys():
+        if translated(name) in SETTINGS.keys() - known.keys():
             raise ValueError(f"{name} is a setting: put it in the [set] table")
         raise ValueError(f"unknown option {name!r}{hint(name, known)}")
     if option.is_secret:

@@ -17,10 +17,24 @@ if TYPE_CHECKING:
 PREFIX: Final = "TRIO_GOSSIP_"
 """Prefix of environment variables: ``--leave-at-eof`` becomes ``TRIO_GOSSIP_LEAVE_AT_EOF``."""
 
+_FOREIGN_NAMES: Final = {
+    "tcptimeout": "stream_timeout",
+    "retransmitfactor": "retransmit_mult",
+}
+"""The settings for names from memberlist and its users that look more like another setting. The
+keys have no underscores, so that they serve both ``TCPTimeout`` and ``tcp_timeout``.
+"""
+
 
 def normalized(name: str) -> str:
     """Return a name in the spelling of a Python argument."""
     return name.strip().lower().replace("-", "_")
+
+
+def translated(name: str) -> str:
+    """Return the setting that another library's name stands for, or else the normalized name."""
+    name = normalized(name)
+    return _FOREIGN_NAMES.get(name.replace("_", ""), name)
 
 
 def _one_value(text: str) -> list[str]:
@@ -105,5 +119,5 @@ def spellings(options: Iterable[Option], spell: Callable[[Option], str]) -> dict
 
 def hint(wrong: str, known: Mapping[str, str]) -> str:
     """Return the end of an error message that suggests the nearest of :func:`spellings`, if any."""
-    near = difflib.get_close_matches(normalized(wrong), known, 1)
+    near = difflib.get_close_matches(translated(wrong), known, 1)
     return f"; did you mean {known[near[0]]}?" if near else ""

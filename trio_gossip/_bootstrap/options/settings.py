@@ -80,5 +80,7 @@ def _value(name: str, annotation: str, text: str) -> Any:
                 # ``boolean`` reads an empty text as false. Here, a missing value is an error.
                 return parse(text or "?")
             except ValueError:
-                raise ValueError(f"{name} must be {wanted}, not {text!r}") from None
+                # Otherwise, the next attempt after "200ms" would be "200".
+                unit = "; times are in seconds" if parse is float else ""
+                raise ValueError(f"{name} must be {wanted}, not {text!r}{unit}") from None
     return text.lower()

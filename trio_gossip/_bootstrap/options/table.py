@@ -79,8 +79,8 @@ OPTIONS: Final[tuple[Option, ...]] = (
     Option(
         "packet-limit",
         "BYTES",
-        "Maximum UDP payload, 1400 by default. Lower it for tunnels: 1392 for WireGuard, 1372 with"
-        " IPv6 inside.",
+        "Maximum packet size, 1400 by default. Lower it for tunnels: 1300 for WireGuard leaves room"
+        " for a keyring and a label of 40 bytes.",
         values.packet_size,
         key="packet_bytes_max",
         guesses="mtu",

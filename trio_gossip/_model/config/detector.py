@@ -99,16 +99,17 @@ class DetectorConfig:
     """
     stream_pings: bool = True
     """Also ping over a stream when datagrams fail, to distinguish a blocked UDP port from a dead
-    process.
+    process. Without this, ``floor_silent`` applies to a paused process, and not ``floor_stalled``.
     """
     awareness_max: int = 8
     """Exclusive upper limit of the local health score. A probe may take up to this many
     intervals.
     """
     suspicion_mult: int = 4
-    """Multiplier for the minimum suspicion timeout, which is ``suspicion_mult`` x log10(N) x
-    ``probe_interval``. The timeout reaches this minimum after ``suspicion_mult`` - 2 confirmations.
-    This is for ``detector="memberlist"`` only; otherwise see ``floor_silent``.
+    """Multiplier for the minimum suspicion timeout, which is ``suspicion_mult`` x
+    max(1, log10(N)) x ``probe_interval``. The timeout reaches this minimum after
+    ``suspicion_mult`` - 2 confirmations. This is for ``detector="memberlist"`` only; otherwise see
+    ``floor_silent``.
     """
     suspicion_max_timeout_mult: int = 6
     """Ratio of the timeout of an unconfirmed suspicion to that of a fully confirmed one. This is

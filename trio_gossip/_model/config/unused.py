@@ -61,7 +61,7 @@ def describe_unused(config: Config) -> list[str]:
     if config.quorum:
         changed.discard("probe_timeout")  # the pings of the lease use it with either detector
     is_evidence = config.detector == "evidence"
-    modes = (
+    modes = [
         (
             f"failure detection with detector={config.detector!r}",
             IGNORED_BY_EVIDENCE if is_evidence else IGNORED_BY_MEMBERLIST,
@@ -70,7 +70,15 @@ def describe_unused(config: Config) -> list[str]:
             f"gossip with eager_copies={config.eager_copies}",
             IGNORED_BY_EAGER if config.eager_copies else IGNORED_BY_ROUNDS,
         ),
-    )
+    ]
+    # Only the kernel's response to a stream ping tells a pause from an outage. Equal floors need
+    # no such distinction, and a program that raises floor_silent has to raise floor_stalled too.
+    if is_evidence and config.floor_stalled > config.floor_silent:
+        modes += [
+            (f"failure detection with {switch}=False", {"floor_stalled": "floor_silent"})
+            for switch in ("stream_pings", "kernel_evidence")
+            if not values[switch]
+        ]
     return [
         f"{name}={values[name]!r} has no effect on {purpose}: set {instead} instead"
         for purpose, ignored in modes

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import difflib
 import itertools
 import math
 import warnings
@@ -16,6 +15,7 @@ import trio
 from trio.testing import MockClock
 
 from trio_gossip._api.cluster import Cluster
+from trio_gossip._bootstrap.options.option import hint
 from trio_gossip._model.addresses import PORT_DEFAULT, Address, is_ip
 from trio_gossip._model.config.settings import Config
 from trio_gossip._model.members import MemberState
@@ -554,9 +554,9 @@ def _check_changes(changes: Mapping[str, object]) -> None:
     """
     for name in changes:
         if name not in _OVERRIDABLE:
-            near = difflib.get_close_matches(name, _OVERRIDABLE, 1)
-            hint = f"; did you mean {near[0]!r}?" if near else "; see trio_gossip.Config"
-            raise TypeError(f"unknown member setting {name!r}{hint}")
+            known = {setting: repr(setting) for setting in _OVERRIDABLE}
+            advice = hint(name, known) or "; see trio_gossip.Config"
+            raise TypeError(f"unknown member setting {name!r}{advice}")
 
 
 def check_names(names: tuple[object, ...]) -> None:
