@@ -75,6 +75,11 @@ async def read_all(block):
         return sorted([response async for response in responses])
 
 
+def driver_of(member):
+    inside = getattr(member, "_inside", member)  # on asyncio, the program has a proxy
+    return inside._driver
+
+
 def names_of(members):
     return [member.name for member in members]
 
@@ -85,7 +90,7 @@ def names_of(members):
 async def register(a, b, text):
     b.answers(text("new"))(echo)
     b.answers(text("stream"))(items)
-    return await a.ask("b", "new", b"1"), list(b._driver.rpc_server.by_name)
+    return await a.ask("b", "new", b"1"), list(driver_of(b).rpc_server.by_name)
 
 
 async def be_refused(a, _b, text):
@@ -108,7 +113,7 @@ async def write(a, b, text):
     a.expiring(text("map"), ttl=60).set_text(text("key"), text("value"))
     await anyio.sleep(1)
     for scope in Scope:  # or anti-entropy would compare them again and again
-        assert a._driver.state.replica(scope).digest == b._driver.state.replica(scope).digest
+        assert driver_of(a).state.replica(scope).digest == driver_of(b).state.replica(scope).digest
     expiring = b.expiring("map", ttl=60)
     return b.state.get("key", text("a")), b.shared.items(text("k")), expiring.get("key")
 
@@ -197,7 +202,7 @@ async def job_names(a, key, tag=None):
 
 async def replica_names(a, _b, text):
     await a.replicate(text("words"), snapshot=bytes, merge=len)
-    return list(a._driver.rpc_server.by_name)
+    return list(driver_of(a).rpc_server.by_name)
 
 
 STORED_NAMES = {
@@ -220,22 +225,26 @@ def test_a_name_from_an_enums_label_stays_and_gets_one_warning(play, row, caplog
 
 async def test_the_advised_texts_keep_what_a_store_holds(gossip_network, caplog):
     runs = []
-    merged = []
 
     async def migrate():
         runs.append("migrated")
 
-    async def run_member(key, role, replica):
+    async def run_member(key, role, name, letter):
+        letters = set()
         async with gossip_network.cluster("a", store="a.db", tags={"role": role}) as a:
             await a.run_once(key, migrate, tag={"role": role})
-            await a.replicate(replica, snapshot=lambda: b"state", merge=merged.append, save=True)
+            replica = await a.replicate(
+                name, snapshot=lambda: bytes(sorted(letters)), merge=letters.update, save=True
+            )
+            letters.update(letter)
+            replica.publish(letter)
+            await a.leave()
+        return bytes(sorted(letters))
 
-    await run_member(mixed_enum("schema-7"), mixed_enum("web"), mixed_enum("words"))
+    await run_member(mixed_enum("schema-7"), mixed_enum("web"), mixed_enum("words"), b"a")
     assert "stop all members, and then pass the text 'words'" in caplog.text
-    assert merged == []
-    await run_member("Names.LABEL", "Names.LABEL", "words")
+    assert await run_member("Names.LABEL", "Names.LABEL", "words", b"b") == b"ab"
     assert runs == ["migrated"]
-    assert merged == [b"state"]
 
 
 @pytest.mark.history(6, quick=1)

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 import attrs
 
 from trio_gossip._model.addresses import parse_address
+from trio_gossip._util.enums import plain_text
 from trio_gossip.testing.kit.faults import Fault, FaultyNetwork, Place
 from trio_gossip.testing.kit.routes import Interface, Names, Outage, Routes
 from trio_gossip_transports._memory.links import Faults
@@ -153,7 +154,7 @@ def check_name(name: object, kind: str = "member") -> None:
         ValueError: It cannot.
     """
     try:
-        is_host = isinstance(name, str) and parse_address(f"{name}:1").host == name
+        is_host = isinstance(name, str) and parse_address(f"{plain_text(name)}:1").host == name
     except ValueError:
         is_host = False
     if not is_host:

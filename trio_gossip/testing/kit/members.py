@@ -22,6 +22,7 @@ from trio_gossip._model.members import MemberState
 from trio_gossip._model.seeds import parse_seed
 from trio_gossip._runtime.exceptions import raise_unwrapped
 from trio_gossip._runtime.exposure import is_loopback
+from trio_gossip._util.enums import plain_text
 from trio_gossip._util.logs import logging_to
 from trio_gossip.testing.kit.calendar import Calendar
 from trio_gossip.testing.kit.faults import Fault, Place
@@ -160,6 +161,7 @@ class MemberNetwork(HostNetwork):
             trio.TooSlowError: The members did not find each other, or the block exceeded
                 ``patience``.
         """
+        names = tuple(plain_text(name) for name in names)
         check_names(names)
         _check_changes(changes)
         async with self._block() as nursery:
@@ -195,6 +197,7 @@ class MemberNetwork(HostNetwork):
             JoinError: No seed could be reached.
             Exception: As for :meth:`clusters`.
         """
+        name = plain_text(name)
         check_name(name)
         _check_changes(changes)
         async with self._block() as nursery:
