@@ -1,4 +1,4 @@
-"""The first test of the guide to testing behaves as its page says, without any configuration."""
+"""The code in the guide to testing behaves as its pages say, without any other configuration."""
 
 import re
 import shutil
@@ -8,6 +8,7 @@ import sys
 import pytest
 
 from tests.project.files import ROOT
+from tests.project.pages import DOCS, code_blocks
 
 pytestmark = pytest.mark.long
 
@@ -36,3 +37,35 @@ def test_the_example_fails_with_a_story_if_the_call_is_not_repeated(tmp_path):
     done = run_pytest(tmp_path, TEST.replace(" again=True,", ""), [])
     assert done.returncode == 1
     assert "client loses its call of 'count' on worker-2" in done.stdout
+
+
+TEST_ON_TWO_WORKERS = """
+import os
+import time
+from pathlib import Path
+
+from trio_gossip import start_member
+
+
+def wait_for_both(step):
+    Path(f"{step}-{os.getpid()}").touch()
+    while len(list(Path().glob(f"{step}-*"))) < 2:
+        time.sleep(0.05)
+
+
+def test_the_member_is_alone():
+    with start_member(bind="127.0.0.1", cluster="xdist") as cluster:
+        wait_for_both("started")
+        cluster.wait_ready()
+        members = cluster.members()
+        wait_for_both("listed")
+    assert len(members) == 1
+"""
+
+
+@pytest.mark.sockets
+def test_the_snippet_gives_each_worker_of_xdist_its_own_cluster(tmp_path):
+    (snippet,) = code_blocks((DOCS / "testing/index.md").read_text(), "python")
+    (tmp_path / "conftest.py").write_text(snippet)
+    done = run_pytest(tmp_path, TEST_ON_TWO_WORKERS, ["-n2", "--dist=each"])
+    assert "2 passed" in done.stdout
