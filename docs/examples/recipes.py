@@ -11,6 +11,7 @@ from trio_gossip import PeerUnreachableError
 logger = logging.getLogger(__name__)
 
 TOKEN_SECONDS = 3600  # at least as long as a token is valid
+SCRIPT_TAGS = {"role": "script"}
 
 
 async def revoke(cluster, token_id):
@@ -44,13 +45,18 @@ def revocation_timeout(cluster):
 
 
 def report_late(cluster, late, what):
-    """Log the members that have not confirmed a write, and raise if no peer has."""
+    """Log the members that have not confirmed a write, and raise if no server has."""
     if not late:
         return
     logger.warning("these members have not confirmed a %s: %s", what, ", ".join(late))
-    peers = {member.name for member in cluster.members()} - {cluster.local.name}
-    if peers.issubset(late):  # also true of a lone member whose store has not saved
+    if other_servers(cluster).issubset(late):  # or if a lone member's store has not saved
         raise PeerUnreachableError(f"only this process is known to have the {what}")
+
+
+def other_servers(cluster):
+    """Return the peers' names, without scripts, which soon exit."""
+    servers = {member.name for member in cluster.members() if member.tags != SCRIPT_TAGS}
+    return servers - {cluster.local.name}
 
 
 IDLE_SECONDS = 1800
@@ -151,7 +157,8 @@ def serve_codes(cluster):
         if user is None:
             return None  # without a deletion, which would take a record for each made-up code
         codes.delete(key)  # no await since the read, so no other call came between
-        await codes.flush(timeout=1)  # the next owner must know, in case this one crashes
+        late = await codes.flush(timeout=1)  # the next owner must know, in case this one crashes
+        report_late(cluster, late, "redemption")
         return user
 
 
@@ -160,7 +167,7 @@ async def issue_code(cluster, user):
     codes = cluster.expiring("codes", ttl=CODE_SECONDS)
     code = secrets.token_urlsafe()
     codes.set_json(hash_key(code), user)
-    await codes.flush(timeout=1)  # the owner must have the code before the client does
+    await codes.flush(timeout=1)  # an owner that is late refuses the code meanwhile
     return code
 
 

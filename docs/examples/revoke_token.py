@@ -1,18 +1,18 @@
-"""Revoke the token whose id is the argument, and fail if no other member has confirmed that."""
+"""Revoke the token whose id is the argument, and fail if no server has confirmed that."""
 
 import asyncio
 import sys
 from contextlib import suppress
 
-from recipes import revoke
+from recipes import SCRIPT_TAGS, other_servers, revoke
 
 from trio_gossip import open_member
 
 
 def check_not_alone(cluster):
-    """Fail without peers, where flush has nobody to wait for and names nobody."""
-    if len(cluster.members()) < 2:
-        raise ConnectionError("the token is not revoked: no other member was reached")
+    """Fail without a server, because flush then succeeds too."""
+    if not other_servers(cluster):
+        raise ConnectionError("the token is not revoked: no server was reached")
 
 
 async def wait_ready(cluster):
@@ -23,11 +23,15 @@ async def wait_ready(cluster):
 
 
 async def main(token_id):
-    async with asyncio.timeout(30), open_member(cluster="shop", env=True) as cluster:
+    async with (
+        asyncio.timeout(30),
+        # The empty meta overrules TRIO_GOSSIP_META, which excludes tags.
+        open_member(cluster="shop", tags=SCRIPT_TAGS, meta=b"", env=True) as cluster,
+    ):
         await wait_ready(cluster)
         check_not_alone(cluster)
         await revoke(cluster, token_id)
-        check_not_alone(cluster)  # the last peer may have failed meanwhile
+        check_not_alone(cluster)  # the last server may have failed meanwhile
 
 
 if __name__ == "__main__":

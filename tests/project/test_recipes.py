@@ -5,6 +5,7 @@ import hmac
 import runpy
 from contextlib import suppress
 from datetime import timedelta
+from functools import partial
 from unittest.mock import Mock
 
 import pytest
@@ -12,7 +13,14 @@ import recipes
 import revoke_token
 import trio
 
-from trio_gossip import LocalProtocolError, MemberGoneError, PeerUnreachableError, open_member
+from trio_gossip import (
+    AnswerError,
+    LocalProtocolError,
+    MemberGoneError,
+    PeerUnreachableError,
+    open_member,
+    start_member,
+)
 from trio_gossip.testing import AsyncioNetwork
 
 NAMES = ("a", "b", "c")
@@ -249,6 +257,64 @@ def test_the_script_fails_unless_it_has_reached_a_member(monkeypatch, fault):
         revoke_token, "open_member", lambda **options: open_member(join=["web"], **options)
     )
     network.run(main)
+
+
+async def test_a_script_does_not_confirm_a_revocation_for_a_frozen_server(gossip_network):
+    async with gossip_network.clusters("web", "first", "second") as (_, first, second):
+        second.update_tags(recipes.SCRIPT_TAGS)
+        await gossip_network.wait_agreed()
+        with gossip_network.pause("web"), pytest.raises(PeerUnreachableError, match="only this"):
+            await recipes.revoke(first, "stolen")
+
+
+@pytest.mark.long
+def test_scripts_that_reach_only_each_other_fail(monkeypatch):
+    network = AsyncioNetwork()
+    failed = set()
+    all_have_met = asyncio.Barrier(len(NAMES))
+
+    async def wait_for_all(cluster):
+        for name in NAMES:
+            await cluster.wait_member(name)
+        await all_have_met.wait()
+
+    async def script(name):
+        try:
+            await revoke_token.main("stolen")
+        except ConnectionError:
+            failed.add(name)
+
+    async def main():
+        async with network.programs(script, *NAMES):
+            await network.run_for(31)
+
+    monkeypatch.setattr(revoke_token, "open_member", partial(open_member, join=NAMES))
+    monkeypatch.setattr(revoke_token, "wait_ready", wait_for_all)
+    network.run(main)
+    assert failed == set(NAMES)
+
+
+@pytest.mark.long
+@pytest.mark.sockets
+@pytest.mark.parametrize("variable", ["TRIO_GOSSIP_META", "TRIO_GOSSIP_TAG"])
+def test_the_script_runs_with_the_metadata_of_a_server_in_its_environment(monkeypatch, variable):
+    with start_member("web", "127.0.0.1:0", cluster="shop") as web:
+        monkeypatch.setenv("TRIO_GOSSIP_BIND", "127.0.0.1:0")
+        monkeypatch.setenv("TRIO_GOSSIP_JOIN", str(web.local.address))
+        monkeypatch.setenv(variable, "role=web")
+        monkeypatch.setattr(recipes, "revocation_timeout", lambda _: 30)  # for a busy machine
+        asyncio.run(revoke_token.main("stolen"))
+        assert recipes.is_revoked(web, "stolen")
+
+
+async def test_a_code_is_refused_if_only_its_owner_knows_that_it_is_used(gossip_network):
+    async with gossip_network.clusters("a", "b") as (a, b):
+        recipes.serve_codes(a)
+        recipes.serve_codes(b)
+        code = await recipes.issue_code(a, "ann")
+        first_owner, next_owner = a.owners(recipes.hash_key(code), count=2)
+        with gossip_network.pause(next_owner.name), pytest.raises(AnswerError, match="Unreachable"):
+            await recipes.redeem_code(gossip_network.cluster_of(first_owner.name), code)
 
 
 async def race(members, redeem, code):

@@ -2,10 +2,13 @@
 
 import asyncio
 import runpy
+import subprocess
+import sys
 
 import pytest
 
 from tests.project.files import ROOT
+from tests.project.pages import DOCS, code_blocks
 from tests.testing.kit.on_asyncio import on_asyncio
 from trio_gossip import start_member
 
@@ -75,3 +78,40 @@ async def test_a_drain_fails_only_readiness(network):
         may_respond.set()
         await asyncio.gather(call, leaving)
         assert await status(app, "/livez") == 200
+
+
+PROBE_DJANGO = """
+import sys
+
+import django_app
+import gunicorn_hooks
+from django.test import Client
+from django.urls import path
+
+
+async def run_out_of_memory():
+    raise MemoryError
+
+
+exec(sys.argv[1], vars(django_app))
+django_app.urlpatterns.append(path("livez", django_app.livez))
+client = Client(raise_request_exception=False, SERVER_NAME="127.0.0.1")
+gunicorn_hooks.post_worker_init(None)
+assert client.get("/livez").status_code == 200
+
+thread = django_app.get_cluster()._thread
+thread.soon(lambda: thread._driver.nursery.start_soon(run_out_of_memory))
+assert thread.ended.exception(60) is not None
+django_app.get_cluster()  # as the next request does
+assert client.get("/livez").status_code == 500
+"""
+
+
+@pytest.mark.sockets
+def test_the_probe_on_threads_fails_although_a_request_has_started_a_new_member():
+    pytest.importorskip("django")
+    blocks = code_blocks((DOCS / "operate/deploy.md").read_text(), "python")
+    (view,) = [block for block in blocks if block.startswith("def livez")]
+    # Django's settings can be configured only once in a process.
+    command = [sys.executable, "-c", PROBE_DJANGO, view]
+    subprocess.run(command, cwd=DOCS / "examples/frameworks", timeout=120, check=True)

@@ -13,8 +13,9 @@ def follow_progress(messages):
 
 
 def post_worker_init(_worker):
-    from django_app import get_cluster  # only workers load the application
+    from django_app import application, get_cluster  # only workers load the application
 
     cluster = get_cluster()
-    cluster.add_cron("clean-up", "*/2 * * * * *", clean_up)
+    application.cluster = cluster  # for a liveness probe
+    cluster.add_cron("clean-up", "*/2 * * * * *", clean_up, timeout=60)
     Thread(target=follow_progress, args=[cluster.subscribe("progress")]).start()

@@ -14,7 +14,7 @@ async def main():
         open_member("b", "127.0.0.1:0", join=[a.local.address]) as b,
     ):
         for cluster in (a, b):
-            cluster.add_every("report", 0.25, write_report, runs)
+            cluster.add_every("report", 0.25, write_report, runs, timeout=10)
         periods = [await runs.get() for _ in range(3)]
         print(len(periods), "runs in", len(set(periods)), "different periods")
 

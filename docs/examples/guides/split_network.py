@@ -27,7 +27,7 @@ async def main():
         with network.partition(["web-1", "web-2"], ["web-3"]):
             revoked = web_1.expiring("revoked", ttl=3600)
             revoked.set_json("stolen", True)
-            await revoked.flush()
+            await revoked.flush()  # without a timeout, this waits until web-3 has failed
             report("With web-3 cut off, once web-1 has revoked the token:", members)
             try:
                 await web_3.expiring("revoked", ttl=3600).flush()

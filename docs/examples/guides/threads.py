@@ -19,7 +19,7 @@ with start_member("web", "127.0.0.1:0") as web, web.events() as events:
                 print(name, response)
 
         reports = Queue()
-        worker.add_every("report", 1, reports.put, "report written")  # runs in a thread
+        worker.add_every("report", 1, reports.put, "report written", timeout=10)  # runs in a thread
         print(reports.get())
 
     for event in events:

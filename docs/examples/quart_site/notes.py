@@ -22,7 +22,9 @@ async def run_member():
 @app.put("/notes/<title>")
 async def write_note(title):
     app.notes.set_json(title, await request.get_data(as_text=True))
-    await app.notes.flush()  # the next request may reach another worker
+    late = await app.notes.flush(timeout=1)  # the next request may reach another worker
+    if late:
+        return {"late": late}, 202  # these workers may not have the note yet
     return "", 204
 
 
