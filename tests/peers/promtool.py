@@ -10,6 +10,7 @@ import pytest
 import yaml
 
 from tests.project.files import ROOT
+from trio_gossip.metrics import ClusterCollector
 
 DASHBOARD = ROOT / "docs" / "grafana.json"
 RULES = ROOT / "docs" / "deploy" / "alerts.yaml"
@@ -17,6 +18,17 @@ RULES = ROOT / "docs" / "deploy" / "alerts.yaml"
 needs_prometheus = pytest.mark.skipif(
     shutil.which("promtool") is None, reason="needs the package prometheus"
 )
+
+
+def scrape(cluster):
+    """Yield the name and value of each series that the alerts use."""
+    rules = RULES.read_text()
+    for family in ClusterCollector(cluster).collect():
+        for sample in family.samples:
+            if sample.name in rules:
+                labels = sample.labels | {"job": "gossip", "instance": cluster.config.name}
+                text = ",".join(f'{name}="{value}"' for name, value in labels.items())
+                yield f"{sample.name}{{{text}}}", float(sample.value)
 
 
 def check_rules(folder, series, *, step="1m", evaluation_interval="1m", **tests):

@@ -12,10 +12,10 @@ from itertools import count
 import pytest
 import trio
 
-from tests.peers.promtool import RULES, check_rules, expect, needs_prometheus, panel_query
+from tests.peers.promtool import check_rules, expect, needs_prometheus, panel_query, scrape
 from trio_gossip import Call, GossipError, StreamCall
 from trio_gossip._runtime.loop_lag import LoopLag
-from trio_gossip.metrics import PREFIX, ClusterCollector
+from trio_gossip.metrics import PREFIX
 
 pytestmark = [pytest.mark.peers, needs_prometheus]
 
@@ -185,17 +185,6 @@ async def rolling_deploy(network, web, workers):
         for old in list(workers):
             await trio.sleep(120)
             nursery.start_soon(replace, old)
-
-
-def scrape(cluster):
-    """Yield the name and value of each series that the alerts use."""
-    rules = RULES.read_text()
-    for family in ClusterCollector(cluster).collect():
-        for sample in family.samples:
-            if sample.name in rules:
-                labels = sample.labels | {"job": "gossip", "instance": cluster.config.name}
-                text = ",".join(f'{name}="{value}"' for name, value in labels.items())
-                yield f"{sample.name}{{{text}}}", float(sample.value)
 
 
 async def record(network, situation):

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
+
 import pytest
 
-from tests.peers.promtool import check_rules, expect, needs_prometheus, panel, panel_query
+from tests.peers.promtool import check_rules, expect, needs_prometheus, panel, panel_query, scrape
 from trio_gossip import Config, open_cluster
+from trio_gossip._runtime.loop_lag import LoopLag
 from trio_gossip.metrics import PREFIX, ClusterCollector
 from trio_gossip.web._reports import status_record
 from trio_gossip_transports import (
@@ -70,6 +73,14 @@ CASES = [
     ({'job_waiting{key="mail",member="a"}': "1x10", 'job_running{key="mail"}': "1x10"}, []),
     ({'gone_timestamp_seconds{name="b",state="failed"}': "5x10"}, ["failed member b"]),
     ({'gone_timestamp_seconds{name="b",state="left"}': "5x10"}, []),
+    ({'members{state="failed"}': "1x10"}, ["members are listed as failed"]),
+    (  # the member runs, and its peer has already reaped it
+        {
+            'gone_timestamp_seconds{name="b",state="failed"}': "5x10",
+            'member_info{name="b"}': "1x10",
+        },
+        ["members are listed as failed"],
+    ),
     ({'members{state="suspect"}': "1x10"}, ["suspect members"]),
     ({'members{state="suspect"}': "0x10"}, []),
     (views("2x10"), ["split cluster"]),
@@ -121,6 +132,60 @@ def test_the_first_panel_names_an_instance_that_cannot_be_scraped(tmp_path):
         f'{PREFIX}ready{{instance="a:7980"}}': "1x10",
     }
     check_first_panel(tmp_path, inputs(series, prefix=""), ["cannot scrape b:7980"])
+
+
+async def split_and_heal(network, wait):
+    with network.partition({"a", "b"}, {"c", "d", "e"}):
+        await wait(20)
+        await wait(100, is_green=False)
+
+
+async def restart_each(network, wait):
+    for name in "bcde":
+        await network.crash(name)
+        await wait(10)
+        await network.restart(name, join="a")
+
+
+async def scale_down(network, wait):
+    for name in "de":
+        await network.cluster_of(name).leave()
+        await network.crash(name)
+        await wait(10, is_green=True)
+
+
+@pytest.mark.parametrize("incident", [split_and_heal, restart_each, scale_down])
+async def test_the_first_panel_is_red_throughout_a_split_and_ends_green(
+    gossip_network, monkeypatch, tmp_path, incident
+):
+    monkeypatch.setattr("trio_gossip._runtime.loop_lag.Lag.snapshot", lambda _: LoopLag())
+    network = gossip_network
+    all_clear = f"group(({panel_query('What is wrong')}) < 0)"
+    scrapes = []
+    tests = []
+
+    async def wait(seconds, *, is_green=None):
+        """Scrape all members every ten seconds, and note what the panel must show."""
+        for _ in range(seconds // 10):
+            await network.run_for(10)
+            if is_green is not None:
+                test = expect(all_clear, 0, [""] if is_green else [])
+                tests.append(test | {"eval_time": f"{10 * len(scrapes)}s"})
+            members = map(network.cluster_of, network.running)
+            scrapes.append(dict(sample for member in members for sample in scrape(member)))
+
+    async with network.clusters(*"abcde"):
+        await wait(70, is_green=True)
+        await incident(network, wait)
+        await wait(90)
+        await wait(10, is_green=True)
+
+    values = defaultdict(lambda: ["stale"] * len(scrapes))
+    for step, samples in enumerate(scrapes):
+        for name, value in samples.items():
+            values[name][step] = f"{value:f}"
+    series = inputs({name: " ".join(texts) for name, texts in values.items()}, prefix="")
+    check_rules(tmp_path, series, step="10s", promql_expr_test=tests)
 
 
 def test_one_alert_names_the_failing_topics(tmp_path):
