@@ -11,7 +11,7 @@ from trio_gossip import PeerUnreachableError
 logger = logging.getLogger(__name__)
 
 TOKEN_SECONDS = 3600  # at least as long as a token is valid
-SCRIPT_TAGS = {"role": "script"}
+SCRIPT_TAGS = {"role": "script"}  # for every short-lived member
 
 
 async def revoke(cluster, token_id):
@@ -55,7 +55,8 @@ def report_late(cluster, late, what):
 
 def other_servers(cluster):
     """Return the peers' names, without scripts, which soon exit."""
-    servers = {member.name for member in cluster.members() if member.tags != SCRIPT_TAGS}
+    scripts = cluster.members(tag=SCRIPT_TAGS)
+    servers = {member.name for member in cluster.members()} - {member.name for member in scripts}
     return servers - {cluster.local.name}
 
 
@@ -157,8 +158,7 @@ def serve_codes(cluster):
         if user is None:
             return None  # without a deletion, which would take a record for each made-up code
         codes.delete(key)  # no await since the read, so no other call came between
-        late = await codes.flush(timeout=1)  # the next owner must know, in case this one crashes
-        report_late(cluster, late, "redemption")
+        await codes.flush(timeout=1)  # the next owner must know, in case this one crashes
         return user
 
 

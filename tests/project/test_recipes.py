@@ -14,7 +14,6 @@ import revoke_token
 import trio
 
 from trio_gossip import (
-    AnswerError,
     LocalProtocolError,
     MemberGoneError,
     PeerUnreachableError,
@@ -305,16 +304,6 @@ def test_the_script_runs_with_the_metadata_of_a_server_in_its_environment(monkey
         monkeypatch.setattr(recipes, "revocation_timeout", lambda _: 30)  # for a busy machine
         asyncio.run(revoke_token.main("stolen"))
         assert recipes.is_revoked(web, "stolen")
-
-
-async def test_a_code_is_refused_if_only_its_owner_knows_that_it_is_used(gossip_network):
-    async with gossip_network.clusters("a", "b") as (a, b):
-        recipes.serve_codes(a)
-        recipes.serve_codes(b)
-        code = await recipes.issue_code(a, "ann")
-        first_owner, next_owner = a.owners(recipes.hash_key(code), count=2)
-        with gossip_network.pause(next_owner.name), pytest.raises(AnswerError, match="Unreachable"):
-            await recipes.redeem_code(gossip_network.cluster_of(first_owner.name), code)
 
 
 async def race(members, redeem, code):

@@ -17,5 +17,6 @@ def post_worker_init(_worker):
 
     cluster = get_cluster()
     application.cluster = cluster  # for a liveness probe
+    # A thread cannot be cancelled, so one that outlasts the timeout can overlap the next run.
     cluster.add_cron("clean-up", "*/2 * * * * *", clean_up, timeout=60)
     Thread(target=follow_progress, args=[cluster.subscribe("progress")]).start()
