@@ -7,6 +7,7 @@ hold those names, so they must stay as they are, and get a warning.
 
 from __future__ import annotations
 
+from enum import Enum
 from typing import TypeVar
 
 Other = TypeVar("Other")
@@ -14,9 +15,7 @@ Other = TypeVar("Other")
 
 def plain_text(text: Other) -> Other | str:
     """Return the value of an enum of text as a plain ``str``, and anything else unchanged."""
-    if type(text) is str:  # a fast path for each call
-        return text
-    if isinstance(text, str):
+    if isinstance(text, Enum) and isinstance(text, str):
         return str.__str__(text)
     return text
 
