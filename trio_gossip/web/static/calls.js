@@ -13,11 +13,12 @@ async function refreshCalls() {
   const { calls, workers, missing, bucket_seconds: bucketSeconds } = await fetchJson("calls");
   find("calls").hidden = !calls.length && !missing.length;
   find("call-table").hidden = !calls.length;
-  find("call-scope").textContent = workers.length > 1 ? `last minute, ${workers.length} workers` : "last minute";
+  setText("call-scope", workers.length > 1 ? `last minute, ${workers.length} workers` : "last minute");
   find("call-scope").title = workers.join(", ");
-  find("call-rows").replaceChildren(...calls.map((call) => makeCallRow(call, bucketSeconds)));
+  const shown = bounded(calls, "more-calls", { advice: "/calls lists them all" });
+  fill(find("call-rows"), shown.map((call) => makeCallRow(call, bucketSeconds)));
   find("call-missing").hidden = !missing.length;
-  find("call-missing").textContent = `No figures from ${missing.join(", ")}.`;
+  setText("call-missing", `No figures from ${missing.join(", ")}.`);
   const found = callProblems(calls);
   if (missing.length) found.push({ card: "calls", tone: "suspect", name: listed(missing), text: "gave no figures" });
   report("calls", found);
@@ -67,7 +68,7 @@ function makeCallRow(call, bucketSeconds) {
   const history = call.history.map((bucket, at) => ({ ...bucket, withdrawn: call.withdrawn_history[at] }));
   plot.append(makePlot(history, bucketSeconds));
   const figure = (heading, value, format, kind = "") => makeCell(heading, value === null ? "–" : format(value), `figure ${value ? kind : "none"}`);
-  const row = element("tr", "", callTone(call));
+  const row = keyed(element("tr", "", callTone(call)), call.name, call.side);
   row.append(
     name,
     plot,

@@ -2,15 +2,30 @@
 // What all parts of the live page share. The server joins the scripts into one, with this first.
 // Data from the network is always inserted as text, never as markup.
 
-const ROWS_SHOWN = 100;
-const WITH_ZONE = { timeZoneName: "short" };
+// Made once, because toLocaleTimeString would build a format for each row, which is slow.
+const CLOCK = new Intl.DateTimeFormat([], { hour: "numeric", minute: "numeric", second: "numeric", timeZoneName: "short" });
 const TIMEOUT_MS = 5000; // a stopped process keeps its connections open, but never responds
 
 const find = (id) => document.getElementById(id);
 const members = new Map(); // name -> member record
 const flashes = new Map(); // name -> time of its last event
-const keys = { state: new Map(), shared: new Map() };
-const view = { chosen: null, places: [], drawing: false, source: null, local: "", troubles: [], short: new Map() };
+const view = {
+  chosen: null, // the name of the member whose card is open
+  places: [],
+  drawing: false,
+  local: "", // the name of the member that responded last
+  troubles: [],
+  jobs: [],
+  short: new Map(),
+  source: null, // the stream
+  heardAt: -Infinity, // the time of its last event
+  hasMemberChanged: false, // whether another member has responded since it was opened
+  isGone: null, // null until the first connection succeeds or fails
+  goneSince: "",
+  isRefused: false,
+  retry: null, // a timer
+  replay: null, // a timer
+};
 
 function element(kind, text = "", className = "") {
   const made = document.createElement(kind);
@@ -21,7 +36,7 @@ function element(kind, text = "", className = "") {
 
 async function fetchJson(path) {
   const response = await fetch(path, { cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
-  if (!response.ok) throw new Error(`${path}: ${response.status}`);
+  if (!response.ok) throw new Error(`${path}: ${response.status}`, { cause: response.status });
   return response.json();
 }
 
@@ -41,20 +56,6 @@ function percent(share) {
 const rounded = (number) => (number >= 10 ? Math.round(number) : Number(number.toPrecision(2)));
 const counted = (count, noun) => `${count.toLocaleString("en")} ${noun}${count === 1 ? "" : "s"}`;
 
-const waiting = new Set();
-
-/** Run an action once per batch of events: a thousand members may join at the same time. */
-function later(action) {
-  if (!waiting.size) {
-    queueMicrotask(() => {
-      const actions = [...waiting];
-      waiting.clear();
-      for (const each of actions) each();
-    });
-  }
-  waiting.add(action);
-}
-
 // -- times ------------------------------------------------------------------------------
 
 /** Describe a moment by its distance from now and by the clock, with the date unless it is today. */
@@ -66,7 +67,7 @@ function partsOf(seconds, mayBeAhead = false) {
   const age = isAhead ? -past : Math.max(past, 0);
   const [size, unit] = [[86400, "days"], [3600, "h"], [60, "min"]]
     .find(([length]) => age >= 2 * length) ?? [1, "s"];
-  const clock = [...(isToday ? [] : [moment.toLocaleDateString()]), moment.toLocaleTimeString([], WITH_ZONE)];
+  const clock = [...(isToday ? [] : [moment.toLocaleDateString()]), CLOCK.format(moment)];
   const span = `${Math.floor(age / size)} ${unit}`;
   return { clock, distance: isAhead ? `in ${span}` : `${span} ago` };
 }

@@ -17,24 +17,24 @@ async function refreshData() {
 
   showFullness("maps-used", data.maps_used_ratio);
   showFullness("shared-used", data.shared_used_ratio);
-  find("map-rows").replaceChildren(...maps.map((map) => makeDataRow(map.name, counted(map.keys, "key"), size(map.bytes))));
-  find("topic-rows").replaceChildren(...topics.map(makeTopicRow));
-  find("more-maps").textContent = data.more_maps ? `and ${data.more_maps} more` : "";
-  find("more-topics").textContent = data.more_topics ? `and ${data.more_topics} more` : "";
-  find("gaps").textContent = counted(data.gaps, "gap");
+  const shownMaps = bounded(maps, "more-maps", { total: maps.length + data.more_maps });
+  fill(find("map-rows"), shownMaps.map((map) => makeDataRow(map.name, counted(map.keys, "key"), size(map.bytes))));
+  const shownTopics = bounded(topics, "more-topics", { total: topics.length + data.more_topics });
+  fill(find("topic-rows"), shownTopics.map(makeTopicRow));
+  setText("gaps", counted(data.gaps, "gap"));
   report("data", [...dataProblems(data), ...topicProblems(data)]);
 }
 
 function showFullness(id, share) {
   find(id).className = `fullness ${fullnessTone(share)}`;
-  find(id).querySelector("span").textContent = `${percent(share)} full`;
+  fill(find(id).querySelector("span"), [new Text(`${percent(share)} full`)]);
   find(id).querySelector("progress").value = share;
 }
 
 const fullnessTone = (share) => (share >= 1 ? "failed" : share > NEARLY_FULL ? "suspect" : "alive");
 
 function makeDataRow(name, ...figures) {
-  const row = element("tr");
+  const row = keyed(element("tr"), name);
   row.append(element("td", name), ...figures.map((text) => element("td", text, "figure")));
   return row;
 }

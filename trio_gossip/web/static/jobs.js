@@ -7,16 +7,27 @@ const JOB_PROBLEMS = ["two runners", "overdue", "failing"];
 async function refreshJobs() {
   const jobs = (await fetchJson("jobs")).jobs.map(asShown);
   find("jobs").hidden = !jobs.length;
-  find("job-counts").textContent = [...Object.keys(JOB_TONES), ...JOB_PROBLEMS]
+  const counts = [...Object.keys(JOB_TONES), ...JOB_PROBLEMS]
     .map((word) => [jobs.filter((job) => job.state === word || job.problem === word).length, word])
-    .filter(([count]) => count).map((pair) => pair.join(" ")).join(", ");
+    .filter(([count]) => count).map((pair) => pair.join(" "));
+  setText("job-counts", counts.join(", "));
+  view.jobs = jobs;
+  listJobs();
+  report("jobs", jobs.flatMap(jobProblems));
+}
+
+/** Render the jobs that match the search box of the members. */
+function listJobs() {
+  const { jobs } = view;
   const wanted = find("filter").value.trim().toLowerCase();
   const text = (job) => [job.key, job.tag, job.state, job.problem, job.last_error, job.last_message, ...job.runners.map(({ name }) => name)].join(" ");
   const found = jobs.filter((job) => text(job).toLowerCase().includes(wanted));
-  find("job-rows").replaceChildren(...found.slice(0, ROWS_SHOWN).flatMap(makeJobRows));
-  const more = found.length - ROWS_SHOWN;
-  find("more-jobs").textContent = more > 0 ? `and ${more} more; search above for a key or a runner` : "";
-  report("jobs", jobs.flatMap(jobProblems));
+  const shown = bounded(found, "more-jobs", {
+    advice: "search above for a key or a runner",
+    filtered: jobs.length - found.length,
+    noun: "job",
+  });
+  fill(find("job-rows"), shown.flatMap(makeJobRows));
 }
 
 function jobProblems(job) {
@@ -41,19 +52,20 @@ function makeJobRows(job) {
   runners.title = job.runners.map(({ name }) => name).join(", ");
   const offers = element("td", job.offers.length, "number");
   offers.title = job.offers.join(", ");
-  const row = element("tr", "", job.problem ? "failed" : JOB_TONES[job.state]);
+  const row = keyed(element("tr", "", job.problem ? "failed" : JOB_TONES[job.state]), job.key, job.tag);
   const state = element("td", job.problem ?? job.state, "state");
   row.append(key, state, runners, makeMoment("Last run", job.last_start), makeMoment("Next due", job.next_due, true), offers);
-  const notes = [
-    job.schedule && `${job.schedule} (${job.zone})`,
-    outcomeOf(job),
-    job.last_error && `last error: ${[job.last_error, job.last_message].filter(Boolean).join(": ")}`,
-    job.last_success && `last success: ${momentOf(job.last_success)}`,
-  ].filter(Boolean);
+  const notes = Object.entries({
+    schedule: job.schedule && `${job.schedule} (${job.zone})`,
+    outcome: outcomeOf(job),
+    error: job.last_error && `last error: ${[job.last_error, job.last_message].filter(Boolean).join(": ")}`,
+    success: job.last_success && `last success: ${momentOf(job.last_success)}`,
+  }).filter(([, text]) => text);
   if (!notes.length) return [row];
-  const [note, cell] = [element("tr", "", "note"), element("td")];
+  const note = keyed(element("tr", "", "note"), job.key, job.tag, "note");
+  const cell = element("td");
   cell.colSpan = 6;
-  cell.append(...notes.map((text) => element("div", text)));
+  cell.append(...notes.map(([kind, text]) => keyed(element("div", text), kind)));
   note.append(cell);
   row.classList.add("ended");
   return [row, note];

@@ -1,12 +1,13 @@
-// The list of members, the chosen member, and the keys of state.
+// The list of members, and the chosen member.
 
 const STATES = ["alive", "suspect", "failed", "left"];
 
 async function refresh() {
   const body = await fetchJson("members");
   view.local = body.local;
-  find("title").textContent = document.title = body.cluster || "trio-gossip";
-  find("seen-by").textContent = `as seen by ${body.local}`;
+  document.title = body.cluster || "trio-gossip";
+  setText("title", document.title);
+  setText("seen-by", `as seen by ${body.local}`);
   const names = new Set(body.members.map((member) => member.name));
   for (const name of [...members.keys()]) if (!names.has(name)) members.delete(name);
   for (const member of body.members) update(member);
@@ -23,7 +24,7 @@ const isActive = (member) => member.state === "alive" || member.state === "suspe
 /** Build a member's table row. A failed or left member gets a second row with time and reason. */
 function makeRows(member) {
   const kind = `${member.state}${member.name === view.chosen ? " chosen" : ""}`;
-  const row = element("tr", "", kind);
+  const row = keyed(element("tr", "", kind), member.name);
   const name = element("td");
   name.append(element("button", view.short.get(member.name)));
   name.title = member.name;
@@ -40,20 +41,31 @@ function makeRows(member) {
     cell.colSpan = 6;
     cell.append(element("b", `${member.state} since ${momentOf(member.since)}`), `: ${brief(member.why)}`);
     row.classList.add("ended");
-    rows.push(element("tr", "", `note ${kind}`));
+    rows.push(keyed(element("tr", "", `note ${kind}`), member.name, "note"));
     rows[1].append(cell);
   }
-  for (const each of rows) each.addEventListener("click", () => choose(member.name));
+  for (const each of rows) each.addEventListener("click", (event) => handleRowClick(event, member.name));
   return rows;
+}
+
+function handleRowClick(event, name) {
+  // Selecting text with the mouse ends in a click too, which must not scroll the text away.
+  const isSelecting = !getSelection().isCollapsed && !event.target.closest("button");
+  if (!isSelecting) choose(name);
+}
+
+function applyFilter() {
+  list();
+  listJobs();
 }
 
 /** Build a tag button. A click toggles filtering by that tag. */
 function makeTag(tag) {
-  const made = element("button", tag, "tag");
+  const made = keyed(element("button", tag, "tag"), tag);
   made.addEventListener("click", (event) => {
     event.stopPropagation();
     find("filter").value = find("filter").value === tag ? "" : tag;
-    list();
+    applyFilter();
   });
   return made;
 }
@@ -89,7 +101,7 @@ function makeHeading(group, found) {
   const inside = found.filter((member) => groupOf(member) === group && member.state !== "left");
   const cell = element("th", `${group}: ${inside.filter(isActive).length} of ${inside.length} active`);
   cell.colSpan = 6;
-  const row = element("tr", "", "group");
+  const row = keyed(element("tr", "", "group"), group, "group");
   row.append(cell);
   return row;
 }
@@ -105,13 +117,15 @@ function list() {
   if (!found.length) found = all.filter((member) => !wanted || matches(member, wanted.toLowerCase()));
   found.sort((one, other) => rank[one.state] - rank[other.state]
     || (other.since ?? 0) - (one.since ?? 0) || (one.name < other.name ? -1 : 1));
-  const shown = found.slice(0, ROWS_SHOWN);
-  find("rows").replaceChildren(...[...new Set(shown.map(groupOf))].sort().flatMap((group) => [
+  const shown = bounded(found, "more", {
+    advice: "search for a name, state or tag",
+    filtered: all.length - found.length,
+    noun: "member",
+  });
+  fill(find("rows"), [...new Set(shown.map(groupOf))].sort().flatMap((group) => [
     ...(group ? [makeHeading(group, found)] : []),
     ...shown.filter((member) => groupOf(member) === group).flatMap(makeRows),
   ]));
-  const more = found.length - ROWS_SHOWN;
-  find("more").textContent = more > 0 ? `and ${more} more; search for a name, state or tag` : "";
 }
 
 function show() {
@@ -119,13 +133,13 @@ function show() {
   list();
   const counts = Object.fromEntries(STATES.map((state) => [state, 0]));
   for (const member of members.values()) counts[member.state] += 1;
-  find("counts").replaceChildren(...STATES.map((state) => {
+  fill(find("counts"), STATES.map((state) => {
     const item = element("li", "", state);
     item.append(element("b", counts[state]), state);
     return item;
   }));
   const here = element("b", counts.alive + counts.suspect);
-  find("middle").replaceChildren(here, isCutOff() ? "Isolated: this list may be stale." : "members active");
+  fill(find("middle"), [here, new Text(isCutOff() ? "Isolated: this list may be stale." : "members active")]);
   report("members", memberProblems());
   draw();
 }
@@ -140,28 +154,33 @@ function memberProblems() {
 
 // -- one member -------------------------------------------------------------------------
 
-async function choose(name) {
+function choose(name) {
   view.chosen = name;
   list();
   find("detail").hidden = name === null;
   draw();
   if (name === null) return;
-  find("name").textContent = name;
-  showKeys();
+  setText("name", name);
+  // The response may never come, and another member's history must not stand under this name.
+  fill(find("why"), [element("li", "not loaded yet", "none")]);
+  showOwnKeys();
+  // The card is above the list: off a phone's screen, and many presses of Tab away.
+  find("close").focus({ preventScroll: true });
+  find("detail").scrollIntoView({ block: "nearest" });
+  refreshHistory().catch(reconnect);
+}
+
+/** Close the chosen member's card, and return to its place in the list. */
+function closeDetail() {
+  const button = find("rows").querySelector(".chosen button");
+  choose(null);
+  button?.focus();
+}
+
+async function refreshHistory() {
+  const name = view.chosen;
+  if (name === null) return;
   const body = await fetchJson(`explain?name=${encodeURIComponent(name)}`);
   if (view.chosen !== name) return;
-  find("why").replaceChildren(...body.lines.map((line) => element("li", brief(line.trim()))));
-}
-
-function showKeys() {
-  const own = [...keys.state.values()].filter((item) => item.owner === view.chosen);
-  fillKeys(find("own"), own);
-  fillKeys(find("keys"), [...keys.shared.values()]);
-  find("shared").hidden = !keys.shared.size;
-}
-
-function fillKeys(list, items) {
-  items.sort((one, other) => (one.key < other.key ? -1 : 1));
-  const pairs = items.flatMap(({ key, value }) => [element("dt", key), element("dd", value)]);
-  list.replaceChildren(...(pairs.length ? pairs : [element("dd", "none", "none")]));
+  fill(find("why"), body.lines.map((line) => element("li", brief(line.trim()))));
 }

@@ -44,12 +44,12 @@ async function refreshStatus() {
 }
 
 function showBadge(id, text, tone, explanation) {
-  Object.assign(find(id), { textContent: text, className: `badge ${tone}`, title: explanation, hidden: false });
+  setText(id, text);
+  Object.assign(find(id), { className: `badge ${tone}`, title: explanation, hidden: false });
 }
 
-/** Replace the problems from one source. Unchanged ones are left alone, to keep focus and selection. */
+/** Replace the problems from one source. */
 function report(source, found) {
-  if (JSON.stringify(found) === JSON.stringify(problems[source])) return;
   problems[source] = found;
   showSummary();
 }
@@ -61,10 +61,9 @@ function showSummary() {
   // Without a connection, the page cannot know that nothing is wrong.
   find("summary").hidden = view.isGone !== false;
   find("summary").className = `card ${sorted[0]?.tone ?? "alive"}`;
-  find("verdict").textContent = all.length ? counted(all.length, "problem") : "No problems";
-  const rows = sorted.slice(0, ROWS_SHOWN).map(makeProblem);
-  if (all.length > ROWS_SHOWN) rows.push(element("li", `and ${all.length - ROWS_SHOWN} more`, "none"));
-  find("trouble").replaceChildren(...rows);
+  setText("verdict", all.length ? counted(all.length, "problem") : `No problems seen by ${view.local}`);
+  find("caveat").hidden = all.length > 0;
+  fill(find("trouble"), bounded(sorted, "more-trouble").map(makeProblem));
 }
 
 function makeProblem({ card, tone, name, text }) {
@@ -73,7 +72,7 @@ function makeProblem({ card, tone, name, text }) {
   const sentence = element("span");
   sentence.append(element("b", name), ` ${text}`);
   link.append(element("span", CARD_TITLES[card], "where"), sentence);
-  const row = element("li", "", tone);
+  const row = keyed(element("li", "", tone), card, name);
   row.append(link);
   return row;
 }
