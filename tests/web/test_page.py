@@ -240,6 +240,22 @@ async def test_the_event_stream_reports_a_binary_value_and_its_removal(gossip_ne
         nursery.cancel_scope.cancel()
 
 
+async def test_the_event_stream_sends_many_keys_in_few_writes_of_bounded_size(gossip_network):
+    async with gossip_network.clusters("a") as (a,), trio.open_nursery() as nursery:
+        keys = [f"key-{number:02}" for number in range(50)]
+        for key in keys:
+            a.shared.set(key, b"x" * 1000)
+        sender, receiver = trio.open_memory_channel(100)
+        nursery.start_soon(Site(a, "").stream, trio.sleep_forever, sender.send)
+        await gossip_network.run_for(1)
+        sender.close()
+        _, *writes = [message.get("body") async for message in receiver]
+        assert 1 < len(writes) < 5
+        _, *records = b"".join(writes).split(b"data: ")
+        assert [json.loads(record)["key"] for record in records] == keys
+        nursery.cancel_scope.cancel()
+
+
 @pytest.mark.parametrize("query", ["", "readable=1"])
 async def test_events_keep_the_marks_of_unset_fields_unless_they_are_for_people(
     gossip_network, query

@@ -1,15 +1,14 @@
 """The live page stays true and usable while its data is large, changes, or stops coming."""
 
-from contextlib import closing
-
 import pytest
 
-from tests.testing.page.browser import Browser
-from tests.web.live_page import PROGRAM, TOKEN
+from tests.web.live_page import TOKEN, browser
 from tests.web.test_work import MARKUP, open_page
 from trio_gossip import GossipError
 from trio_gossip.web._app import Site
 from trio_gossip.web._auth import AccessGuard
+
+__all__ = ["browser"]  # a fixture
 
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
 
@@ -19,23 +18,6 @@ COUNT_ELEMENTS = """{
   document.createElement = (kind) => { built += 1; return create(kind); };
 }"""
 SELECTED = "getSelection().toString()"
-
-
-@pytest.fixture(scope="module")
-def shared_browser(tmp_path_factory):
-    """Start one browser for all tests, because its start takes longer than most of them."""
-    if PROGRAM is None:
-        pytest.skip("no browser: chromium or google-chrome must be in PATH")
-    with closing(Browser(PROGRAM, tmp_path_factory.mktemp("profile"))) as started:
-        yield started
-
-
-@pytest.fixture
-def browser(shared_browser):
-    yield shared_browser
-    shared_browser.visit("about:blank")
-    shared_browser.call("Emulation.clearDeviceMetricsOverride")
-    shared_browser.problems.clear()  # the page has outlived its server
 
 
 @pytest.fixture

@@ -17,7 +17,7 @@ from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip.web._event_records import readable_record, timed_record
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterable
+    from collections.abc import AsyncIterator
 
     from starlette.types import Receive, Send
 
@@ -26,6 +26,12 @@ if TYPE_CHECKING:
 
 KEEPALIVE_SECONDS: Final = 15.0
 """Interval between keepalives on an idle ``/stream`` response."""
+
+_BATCH_SECONDS: Final = 0.01
+"""Time that a state change waits for others to share its write."""
+
+_BATCH_BYTES: Final = 16 * 1024
+"""Size of keys and values at which a batch is sent without waiting any longer."""
 
 
 async def send_event_stream(
@@ -43,7 +49,7 @@ async def send_event_stream(
     ]
     await send({"type": "http.response.start", "status": 200, "headers": headers})
     async with ProtectedNursery() as nursery:
-        channel, waiting = trio.open_memory_channel[Record](0)
+        channel, waiting = trio.open_memory_channel[list[Record]](0)
         nursery.start_soon(_cancel_on_disconnect, receive, nursery.cancel_scope)
         nursery.start_soon(partial(_forward_events, cluster, channel, has_payloads=has_payloads))
         with suppress(LocalProtocolError):  # the wire protocol may not support state
@@ -60,39 +66,60 @@ async def _cancel_on_disconnect(receive: Receive, scope: trio.CancelScope) -> No
 
 
 async def _forward_events(
-    cluster: Cluster, channel: trio.MemorySendChannel[Record], *, has_payloads: bool
+    cluster: Cluster, channel: trio.MemorySendChannel[list[Record]], *, has_payloads: bool
 ) -> None:
     with observe_events(cluster) as events:
         async for event in events:
-            await channel.send(timed_record(event, time.time(), has_payloads=has_payloads))
+            await channel.send([timed_record(event, time.time(), has_payloads=has_payloads)])
     await channel.aclose()  # the cluster has stopped, which ends the response
 
 
 async def _forward_changes(
     plane: str,
-    changes: AsyncIterable[StateChange],
-    channel: trio.MemorySendChannel[Record],
+    changes: AsyncIterator[StateChange],
+    channel: trio.MemorySendChannel[list[Record]],
 ) -> None:
-    async for change in changes:
-        item: Record = {"owner": change.owner, "key": change.key, "value": None}
-        if change.value is not None:
-            item |= text_fields("value", change.value)
-        await channel.send({"event": "state_changed", "plane": plane, **item})
+    # A stream begins with all keys, and a write for each would take most of a page's time to open.
+    async for first in changes:
+        batch = await _collect_batch(first, changes)
+        await channel.send([_change_record(plane, change) for change in batch])
+
+
+async def _collect_batch(
+    first: StateChange, changes: AsyncIterator[StateChange]
+) -> list[StateChange]:
+    """Return a change and those that closely follow it."""
+    batch = [first]
+    size = 0
+    with trio.move_on_after(_BATCH_SECONDS):  # a cancelled read consumes no change
+        async for change in changes:
+            batch.append(change)
+            size += len(change.key) + len(change.value or b"")
+            if size >= _BATCH_BYTES:
+                break
+    return batch
+
+
+def _change_record(plane: str, change: StateChange) -> Record:
+    item: Record = {"owner": change.owner, "key": change.key, "value": None}
+    if change.value is not None:
+        item |= text_fields("value", change.value)
+    return {"event": "state_changed", "plane": plane, **item}
 
 
 async def _send_all(
-    waiting: trio.MemoryReceiveChannel[Record], send: Send, *, is_readable: bool
+    waiting: trio.MemoryReceiveChannel[list[Record]], send: Send, *, is_readable: bool
 ) -> None:
     """Send each record as an event, and a comment whenever there is none for a while."""
     while True:
         data = b": still here\n\n"
         with trio.move_on_after(KEEPALIVE_SECONDS):
             try:
-                record = await waiting.receive()
+                records = await waiting.receive()
             except trio.EndOfChannel:
                 await send({"type": "http.response.body", "body": b""})
                 return
             if is_readable:
-                record = readable_record(record)
-            data = f"data: {json.dumps(record)}\n\n".encode()
+                records = [readable_record(record) for record in records]
+            data = "".join(f"data: {json.dumps(record)}\n\n" for record in records).encode()
         await send({"type": "http.response.body", "body": data, "more_body": True})
