@@ -4,6 +4,7 @@ import base64
 import json
 import sys
 import tracemalloc
+from functools import partial
 
 import pytest
 import trio
@@ -20,6 +21,7 @@ from trio_gossip.web._event_log import (
     EventLog,
 )
 from trio_gossip.web._event_records import timed_record
+from trio_gossip.web._event_stream import send_event_stream
 from trio_gossip_transports import MemoryNetwork
 
 __all__ = ["browser"]  # a fixture
@@ -177,3 +179,23 @@ async def test_the_page_shows_senders_and_sizes_and_keeps_a_join_in_view(browser
     asked = {request for request in browser.requests if request.startswith(routes)}
     assert asked == {f"{page}events?payloads=0", f"{page}stream?readable=1&payloads=0"}
     assert browser.problems == []
+
+
+@pytest.mark.history(5, quick=1)
+async def test_a_stream_batches_keys_and_ends_only_after_the_last_change(gossip_network):
+    bodies = []
+
+    async def send(message):
+        bodies.append(message.get("body", b""))
+
+    async with trio.open_nursery() as nursery, gossip_network.cluster("a") as a:
+        for number in range(100):
+            a.shared.set_text(f"key-{number}", "x" * 1000)
+        stream = partial(send_event_stream, is_readable=False, has_payloads=True)
+        nursery.start_soon(stream, a, trio.sleep_forever, send)
+        await gossip_network.run_for(1)
+        a.shared.set_text("last", "word")
+    sizes = [body.count(b"state_changed") for body in bodies]
+    assert sum(sizes) == 101
+    assert 10 < max(sizes) < 20
+    assert bodies[-1] == b""

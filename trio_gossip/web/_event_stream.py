@@ -49,12 +49,15 @@ async def send_event_stream(
     ]
     await send({"type": "http.response.start", "status": 200, "headers": headers})
     async with ProtectedNursery() as nursery:
+        # At the stop each task closes its end of the channel, and the last one ends the response.
         channel, waiting = trio.open_memory_channel[list[Record]](0)
         nursery.start_soon(_cancel_on_disconnect, receive, nursery.cancel_scope)
         nursery.start_soon(partial(_forward_events, cluster, channel, has_payloads=has_payloads))
         with suppress(LocalProtocolError):  # the wire protocol may not support state
-            nursery.start_soon(_forward_changes, "state", cluster.state.changes(), channel)
-            nursery.start_soon(_forward_changes, "shared", cluster.shared.changes(), channel)
+            nursery.start_soon(_forward_changes, "state", cluster.state.changes(), channel.clone())
+            nursery.start_soon(
+                _forward_changes, "shared", cluster.shared.changes(), channel.clone()
+            )
         await _send_all(waiting, send, is_readable=is_readable)
         nursery.cancel_scope.cancel()
 
@@ -71,7 +74,7 @@ async def _forward_events(
     with observe_events(cluster) as events:
         async for event in events:
             await channel.send([timed_record(event, time.time(), has_payloads=has_payloads)])
-    await channel.aclose()  # the cluster has stopped, which ends the response
+    channel.close()
 
 
 async def _forward_changes(
@@ -83,6 +86,7 @@ async def _forward_changes(
     async for first in changes:
         batch = await _collect_batch(first, changes)
         await channel.send([_change_record(plane, change) for change in batch])
+    channel.close()
 
 
 async def _collect_batch(
