@@ -104,7 +104,7 @@ def for_each_option(rows: dict[str, str]) -> pytest.MarkDecorator:
 def parse(monkeypatch, tmp_path):
     """Provide a function that returns what a command receives for the values of one option."""
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("trio_gossip.cli.control.client.find", lambda given, *_: given)
+    monkeypatch.setattr("trio_gossip.cli.control.options.find", lambda given, *_: given)
 
     def received(option, *values):
         words = [f"{option.opts[0]}={value}" for value in values]

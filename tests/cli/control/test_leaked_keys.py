@@ -13,7 +13,6 @@ from trio_gossip._control.key_warnings import (
     other_keys_warning,
     split_leak_warning,
 )
-from trio_gossip.cli.control import client
 from trio_gossip_transports import Key, Keyring
 
 pytestmark = pytest.mark.sockets
@@ -71,7 +70,7 @@ async def test_json_on_a_terminal_holds_the_warning(socket_folder, monkeypatch):
     path = str(socket_folder / "socket")
     terminal = SimpleNamespace(isatty=lambda: True)
     on_terminal = SimpleNamespace(platform=sys.platform, stdout=terminal, stderr=terminal)
-    monkeypatch.setattr(client, "sys", on_terminal)
+    monkeypatch.setattr("trio_gossip.cli.control.output.sys", on_terminal)
     async with member(path, NEW, OLD):
         done = await command("keys", "remove", "--leaked", "0123abcd", "--json", "--control", path)
     [row] = json.loads(done.stdout)["members"]

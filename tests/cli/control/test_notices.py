@@ -13,7 +13,6 @@ from tests.cli.control.control_helpers import serving
 from tests.cli.processes import command, refusal, run_to_end, running
 from trio_gossip import open_member
 from trio_gossip._control.wire import rows_of
-from trio_gossip.cli.control import client
 
 pytestmark = pytest.mark.sockets
 
@@ -38,7 +37,9 @@ def path(socket_folder):
 def terminal(monkeypatch):
     """Let the commands take standard error for a terminal, although click's runner replaces it."""
     stderr = SimpleNamespace(isatty=lambda: True)
-    monkeypatch.setattr(client, "sys", SimpleNamespace(**vars(sys) | {"stderr": stderr}))
+    monkeypatch.setattr(
+        "trio_gossip.cli.control.output.sys", SimpleNamespace(**vars(sys) | {"stderr": stderr})
+    )
 
 
 def program(path, cluster="shop"):

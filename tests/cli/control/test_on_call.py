@@ -12,7 +12,7 @@ from tests.compatibility.versions import current_version
 from trio_gossip._control.handlers import MONITORS_MAX
 from trio_gossip._control.server import RequestError
 from trio_gossip._control.wire import pack
-from trio_gossip.cli.control.client import info_lines
+from trio_gossip.cli.control.local import info_lines
 from trio_gossip.cli.control.members import LEFT_SHOWN, member_lines, shortened
 
 POD = "payments-checkout-service-production-eu-west-1-7d9f8b6c5d-"

@@ -16,6 +16,8 @@ from trio_gossip._control.server import RequestError
 from trio_gossip._control.wire import rows_of
 from trio_gossip._runtime.readiness import Hold
 from trio_gossip.cli.control import client
+from trio_gossip.cli.control.local import info_lines
+from trio_gossip.cli.control.output import warn
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
@@ -223,8 +225,10 @@ async def test_only_a_shared_key_warns_that_member_has_no_effect(a):
 @pytest.mark.parametrize(("as_json", "printed"), [(True, ""), (False, "warning: \\x1b\n")])
 def test_a_terminal_gets_no_warning_amid_json(monkeypatch, capsys, as_json, printed):
     terminal = SimpleNamespace(isatty=lambda: True)
-    monkeypatch.setattr(client, "sys", SimpleNamespace(stdout=terminal, stderr=terminal))
-    client.warn("\x1b", as_json)
+    monkeypatch.setattr(
+        "trio_gossip.cli.control.output.sys", SimpleNamespace(stdout=terminal, stderr=terminal)
+    )
+    warn("\x1b", as_json)
     assert capsys.readouterr().err == printed
 
 
@@ -233,15 +237,15 @@ def test_json_gets_its_warning_if_one_stream_is_redirected(monkeypatch, capsys, 
     terminal = SimpleNamespace(isatty=lambda: True)
     streams = {"stdout": terminal, "stderr": terminal}
     streams[redirected] = SimpleNamespace(isatty=lambda: False)
-    monkeypatch.setattr(client, "sys", SimpleNamespace(**streams))
-    client.warn("stale", as_json=True)
+    monkeypatch.setattr("trio_gossip.cli.control.output.sys", SimpleNamespace(**streams))
+    warn("stale", as_json=True)
     assert capsys.readouterr().err == "warning: stale\n"
 
 
 def test_formatting_the_status_does_not_change_it():
     status = {"statistics": {"engine": {"reach_trouble": "let UDP through"}}}
     before = copy.deepcopy(status)
-    assert "".join(client.info_lines(status)).count("let UDP through") == 1
+    assert "".join(info_lines(status)).count("let UDP through") == 1
     assert status == before
 
 

@@ -11,7 +11,8 @@ import click
 from trio_gossip._control.wire import Tree
 from trio_gossip._util.text import BadInputError
 from trio_gossip.cli.control.choice import cluster_options, warn_if_chosen
-from trio_gossip.cli.control.client import columns, iter_stream
+from trio_gossip.cli.control.client import iter_stream
+from trio_gossip.cli.control.output import columns
 
 _TITLES: Final = (
     *("call", "side", "state", "calls/s", "errors", "refused/s"),

@@ -12,7 +12,9 @@ import click
 
 from trio_gossip._control.discovery import is_socket_of
 from trio_gossip._util.text import BadInputError
-from trio_gossip.cli.control.client import NAME_SECONDS, control_options, info_at, iter_rows, warn
+from trio_gossip.cli.control.client import NAME_SECONDS, info_at, iter_rows
+from trio_gossip.cli.control.options import control_options
+from trio_gossip.cli.control.output import warn
 
 if TYPE_CHECKING:
     from collections.abc import Callable

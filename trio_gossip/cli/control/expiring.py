@@ -10,8 +10,9 @@ from trio_gossip._control.wire import ControlWireError, Tree
 from trio_gossip._model.as_json import text_fields
 from trio_gossip._util.white_space import text_without_marks
 from trio_gossip.cli.control.choice import cluster_options
-from trio_gossip.cli.control.client import ControlResponse, run, table, warn_of_wildcards
+from trio_gossip.cli.control.client import ControlResponse
 from trio_gossip.cli.control.notices import warn_if_unready
+from trio_gossip.cli.control.output import run, table, warn_of_wildcards
 
 
 @click.command()

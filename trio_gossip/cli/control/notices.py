@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 import click
 
 from trio_gossip._control.wire import ControlWireError, tree_from
-from trio_gossip.cli.control.client import ask, iter_rows, warn
+from trio_gossip.cli.control.client import ask, iter_rows
+from trio_gossip.cli.control.output import warn
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
