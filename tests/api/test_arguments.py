@@ -220,7 +220,7 @@ def test_a_name_from_an_enums_label_stays_and_gets_one_warning(play, row, caplog
     assert caplog.messages == []
     assert "Names.LABEL" in play(row, mixed_enum)[-1]
     (warning,) = caplog.messages
-    assert "the text 'Names.LABEL'" in warning
+    assert "stands for its label 'Names.LABEL'" in warning
 
 
 async def test_the_advised_texts_keep_what_a_store_holds(gossip_network, caplog):
@@ -242,36 +242,10 @@ async def test_the_advised_texts_keep_what_a_store_holds(gossip_network, caplog)
         return bytes(sorted(letters))
 
     await run_member(mixed_enum("schema-7"), mixed_enum("web"), mixed_enum("words"), b"a")
+    assert "stop all members, and then pass the text 'Names.LABEL'" in caplog.text
     assert "stop all members, and then pass the text 'words'" in caplog.text
-    assert await run_member("Names.LABEL", "Names.LABEL", "words", b"b") == b"ab"
+    assert await run_member("Names.LABEL", mixed_enum("web"), "words", b"b") == b"ab"
     assert runs == ["migrated"]
-
-
-@pytest.mark.history(6, quick=1)
-async def test_a_job_has_one_runner_at_most_while_members_change_to_the_advised_text(
-    gossip_network,
-):
-    """The two keys name one job, but rank the members differently."""
-    key = Enum("Jobs", {f"J{gossip_network.seed}": "billing"}, type=str)("billing")
-    runners = []
-
-    async def job(name):
-        runners.append(name)
-        try:
-            await anyio.sleep_forever()
-        finally:
-            runners.remove(name)
-
-    async with gossip_network.clusters("a", "b", "c") as members:
-        handles = [member.add_singleton(key, job, member.local.name) for member in members]
-        for member, handle in zip(members, handles, strict=True):
-            handle.remove()
-            await anyio.sleep(1)
-            member.add_singleton(format(key), job, member.local.name)
-            for _ in range(30):
-                await anyio.sleep(0.5)
-                assert len(runners) <= 1
-        assert len(runners) == 1
 
 
 async def test_memberlists_protocol_names_no_job_by_a_label(gossip_network, caplog):

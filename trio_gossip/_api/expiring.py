@@ -109,7 +109,7 @@ class ExpiringView(TypedShared[StateItem, Changes], ABC):
         The result is at most the map's ``ttl``, so it can always be passed to :meth:`set`, to
         change a value and keep its deadline.
 
-        If the key is not set, such a write gives it the map's whole ``ttl``.
+        Passing None to :meth:`set` gives the key the map's whole ``ttl``.
         """
         name = key_name(key)
         self._check_read("key", name)

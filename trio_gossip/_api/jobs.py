@@ -158,9 +158,9 @@ class JobsMixin(OwnersMixin):
         """Offer to run a periodic job, whose function runs once per period in the whole cluster.
 
         Periods start at the multiples of ``seconds`` since 1970 (UTC), so 3600 means on the hour.
-        The first run is at the next such time. Runs are sequential, and a period without a run
-        is logged and counted as missed. An exception is logged, and the schedule continues. A
-        planned handover waits for a run in progress. See :ref:`periodic-jobs`.
+        The first run is at the next such time. One member's runs never overlap, and a period
+        without a run is logged and counted as missed. An exception is logged, and the schedule
+        continues. A planned handover waits for a run in progress. See :ref:`periodic-jobs`.
 
         This method never returns. Cancel it to withdraw the offer. :meth:`add_every` needs no task.
 
@@ -169,6 +169,7 @@ class JobsMixin(OwnersMixin):
 
         A thread that outlasts ``timeout`` keeps its member from running the job again. After a
         further ``job_patience``, another member takes over, even if the thread is still working.
+        A thread of ``loop.run_in_executor`` is not awaited at all, and can overlap the next run.
 
         Args:
             key: As for :meth:`owners`.
@@ -219,7 +220,7 @@ class JobsMixin(OwnersMixin):
 
         If both fields for the day are restricted, a day must match either, or both if one starts
         with ``*``. ``?`` is any day, and ``LW`` the month's last weekday. Ranges may wrap, as in
-        ``SAT-SUN``. A prefix ``CRON_TZ=`` or ``TZ=`` replaces ``tz``. In EventBridge's
+        ``SAT-SUN``. A prefix ``CRON_TZ=`` or ``TZ=`` sets the time zone. In EventBridge's
         ``cron(...)`` and Quartz's seven fields, Sunday is 1, and the year must be ``*``.
 
         ``@reboot``, ``@every``, ``rate(...)``, ``15W`` and ``L-3`` are refused. A step that exceeds
@@ -314,20 +315,18 @@ class JobsMixin(OwnersMixin):
     def _warn_of_enums(self, key: str, tag: Tag) -> None:
         """Warn of each enum whose label becomes part of a job's name."""
         warn = self._driver.enum_warnings.warn
+        # Members rank a job by the enum's value, so they disagree with those that pass its label.
         advice = (
             "a changed value is still the same job, so give new work a key of plain text; to keep"
-            f" this job's history, pass the text {format(key)!r} on all members"
+            f" this job's history, stop all members, and then pass the text {format(key)!r}"
         )
         warn(label_warning("a job's key", key, advice))
         if tag is None:
             return
         parts = [tag] if isinstance(tag, str) else [*tag.keys(), *tag.values()]
+        # No text can replace such an enum: its value chooses the members, and orders the tags.
+        advice = "to keep the job's history, keep this enum and its label"
         for part in parts:
-            # Members are still chosen by the value, so the label alone would match nobody.
-            advice = (
-                f"to keep the job's history, keep the enum, or use the text {format(part)!r} in"
-                " the members' tags and in every filter"
-            )
             warn(label_warning("the tag in a job's name", part, advice))
 
     def _check_key_and_tag(self, key: str, tag: Tag) -> None:

@@ -135,8 +135,7 @@ async def _entered(transport: Transport) -> AsyncGenerator[Transport]:
     """Use a transport as ``async with`` does, but let no cancellation replace the block's error.
 
     A program's own transport may override ``__aenter__`` and ``__aexit__``.
-
-    With keys, TLS or a label it is inside a wrapper, which calls only its ``aclose``.
+    With keys, TLS or a label, neither is called: a wrapper calls only its ``aclose``.
     """
     manager: AbstractAsyncContextManager[Transport | None] = transport
     try:

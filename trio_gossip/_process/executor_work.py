@@ -18,10 +18,10 @@ looked for in the stacks of all threads. An executor's thread holds it in the fr
 Without a GIL, reading the callers or the variables of a running frame can crash the interpreter.
 There the garbage collector lists the work items instead, which pauses all threads for a moment.
 
+The search finds neither a call of ``loop.run_in_executor`` nor a thread that is inside a greenlet.
+
 This module can go when asyncio can make a cancelled ``to_thread`` wait for its thread, as trio
 does, or can list the calls that a task has left running.
-
-The search finds neither a call of ``loop.run_in_executor`` nor a thread that is inside a greenlet.
 """
 
 from __future__ import annotations

@@ -12,12 +12,12 @@ A function that is cleaning up must not be interrupted, and one that has swallow
 must be. The exception tells them apart: it exists while a ``finally`` or ``except`` block handles
 it, and is freed once it has been swallowed.
 
+Before Python 3.11.3, an ``asyncio.timeout()`` that expires in a cleanup raises ``CancelledError``,
+so a cleanup has to limit its waits with ``asyncio.wait_for()``.
+
 The immediate repeat, with ``_asyncio_future_blocking``, is there for Python 3.11's ``wait_for``.
 The whole module can go when asyncio tells whether a task is still handling its cancellation, or
 keeps a task cancelled outside of shielded cleanup, as trio does.
-
-Before Python 3.11.3, an ``asyncio.timeout()`` that expires in a cleanup raises ``CancelledError``,
-so a cleanup has to limit its waits with ``asyncio.wait_for()``.
 """
 
 # pyright: reportPrivateUsage=false

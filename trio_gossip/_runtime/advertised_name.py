@@ -5,8 +5,8 @@ can also be wrong, or lead to this member's successor on another host. Peers can
 processes with one name and one address apart, so both would run the same jobs.
 
 A member therefore moves only while the others cannot reach it, and never from an address of its own
-host to a foreign one. Behind NAT every public address is foreign, so there it trusts the name. So
-it does for the name's first answer, even if that comes after the start.
+host to a foreign one. Behind NAT every public address is foreign, so there it trusts the name. It
+also trusts the name's first answer, even if that comes after the start.
 
 A member that is cut off gets no reports, so it follows its name only once it has contact again.
 """
@@ -43,7 +43,10 @@ _FAILED_CHECKS: Final = 4
 partition it does so too, but only until the others have received its refutation.
 """
 
-_TWO_RUNNERS: Final = "if its successor is there, stop this process, or both can run the same job"
+_TWO_RUNNERS: Final = (
+    "that is normal behind NAT, but if its successor is there, stop this process,"
+    " or both can run the same job"
+)
 
 
 class AdvertisedName:

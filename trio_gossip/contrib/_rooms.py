@@ -4,8 +4,8 @@ A client's id is also a room, and so is ``None`` for all clients of a namespace.
 published on one topic. The common topic is always correct, and is used whenever a worker that needs
 the message might not be subscribed to the room's topic.
 
-So all workers get an event for a list of rooms, ``close_room``, and the changes to another worker's
-client.
+So three things reach all workers: an event for several rooms, ``close_room``, and a change to
+another worker's client.
 """
 
 from __future__ import annotations

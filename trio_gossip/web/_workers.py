@@ -9,7 +9,7 @@ order of these requests, each time with the report, preceded by its length.
 Between requests, the byte is a heartbeat. It also tells the oldest attached process that it is the
 *deputy*, which serves the address while the heartbeats are missing.
 
-There is no second deputy, in case the first hangs too. The deputy's reports lack the figures of the
+If the deputy hangs too, no other process takes over. The deputy's reports lack the figures of the
 hanging process, and do not say so. The figures of a process also disappear when it exits.
 """
 

@@ -14,7 +14,8 @@ Invariants:
   then comes from this one.
 
 The first invariant fails behind a firewall that answers with TCP resets, unless ``kernel_evidence``
-is off. With the default profile, a member there can serve for about 1.5 seconds after a flush.
+is off. With the default profile, a member there can serve old values for about 1.5 seconds after a
+flush on the other side has returned.
 """
 
 from __future__ import annotations

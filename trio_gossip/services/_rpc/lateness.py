@@ -13,12 +13,12 @@ call's place in the queue, but unlike in gRPC it is no error. The second copy ca
 any new call. Each connection is judged alone, so that one caller's full link costs no other its
 calls. A surge that is spread over many callers may therefore go unnoticed.
 
-This module does no I/O and reads no clock.
-
 These rules do not replace a small ``limit``. If a handler awaits something before it computes, or
 computes in ``trio.to_thread.run_sync``, its calls start in time and queue afterwards, so the server
 recovers late. It also answers well below its capacity during a surge if the handler runs in a
 thread, streams, makes calls itself, awaits several times after computing, or is very short.
+
+This module does no I/O and reads no clock.
 """
 
 from __future__ import annotations
