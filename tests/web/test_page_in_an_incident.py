@@ -121,6 +121,42 @@ async def test_long_lists_and_filters_say_how_much_they_hide(gossip_network, bro
             assert await page.each("#more-jobs", "innerText") == ["the search above hides 110 jobs"]
 
 
+async def test_many_failing_jobs_do_not_hide_a_failed_member(gossip_network, browser):
+    # One script reports and reads, because the next poll replaces these problems.
+    summarize = """{
+      const jobs = Array.from({ length: 110 }, (_, at) => ({ key: `j${at}`, problem: "failing" }));
+      report("jobs", jobs.flatMap(jobProblems));
+      update({ name: "b", state: "failed" });
+      report("members", memberProblems());
+      find("summary").textContent;
+    }"""
+    async with gossip_network.clusters("a") as (a,), open_page(browser, a) as page:
+        summary = await page.value(summarize)
+        assert "1 member failed: b" in summary
+        assert "111 problems" in summary
+        assert "and 90 more" in summary
+
+
+async def test_a_request_that_times_out_reopens_only_a_silent_stream(gossip_network, browser):
+    time_out = """{
+      const original = fetch;
+      window.fetch = () => Promise.reject(new DOMException("", "TimeoutError"));
+      const checked = recheck();
+      window.fetch = original;
+      checked.then(() => document.body.className);
+    }"""
+    async with gossip_network.clusters("a") as (a,), open_page(browser, a) as page:
+        await page.value("window.first = view.source, view.heardAt = Infinity")
+        assert await page.value(time_out) == "stale"
+        await page.shows("live", "#link")
+        assert await page.value("view.source === first"), "a replay must not begin again"
+
+        await page.value("view.heardAt = -Infinity")
+        assert await page.value(time_out) == "stale"
+        await page.shows("live", "#link")
+        assert await page.value("view.source !== first")
+
+
 async def test_a_history_advances_and_never_stands_under_another_name(gossip_network, browser):
     async with gossip_network.clusters("a", "b", "c") as (a, _, _), open_page(browser, a) as page:
         await page.value(f"{button_of('b')}.click()")

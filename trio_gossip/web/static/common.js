@@ -19,7 +19,7 @@ const view = {
   short: new Map(),
   source: null, // the stream
   heardAt: -Infinity, // the time of its last event
-  hasMemberChanged: false, // whether another member has responded since it was opened
+  responders: new Set(), // the names of the members that have responded since it was opened
   isGone: null, // null until the first connection succeeds or fails
   goneSince: "",
   isRefused: false,

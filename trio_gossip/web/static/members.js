@@ -5,6 +5,7 @@ const STATES = ["alive", "suspect", "failed", "left"];
 async function refresh() {
   const body = await fetchJson("members");
   view.local = body.local;
+  view.responders.add(body.local);
   document.title = body.cluster || "trio-gossip";
   setText("title", document.title);
   setText("seen-by", `as seen by ${body.local}`);

@@ -1,6 +1,7 @@
 // The top of the page, which answers "is anything wrong?"
 
 const NAMES_LISTED = 5;
+const PROBLEMS_SHOWN = 20; // from each source, so that many failing jobs cannot hide a failed member
 const CARD_TITLES = { members: "Members", calls: "Calls", jobs: "Jobs", data: "Data" };
 const DATA_TROUBLES = ["no room", "overloaded", "skipping", "wrong clock"];
 const TROUBLE_VERBS = { "no room": "has", "wrong clock": "has a", "silent host": "reports a", "wrong quorum": "reports a" };
@@ -54,16 +55,21 @@ function report(source, found) {
   showSummary();
 }
 
+function seriousFirst(found) {
+  const serious = found.filter(({ tone }) => tone === "failed");
+  return [...serious, ...found.filter(({ tone }) => tone !== "failed")];
+}
+
 function showSummary() {
   const all = Object.values(problems).flat();
-  const serious = all.filter(({ tone }) => tone === "failed");
-  const sorted = [...serious, ...all.filter(({ tone }) => tone !== "failed")];
+  const shown = Object.values(problems).flatMap((found) => seriousFirst(found).slice(0, PROBLEMS_SHOWN));
+  const sorted = seriousFirst(shown);
   // Without a connection, the page cannot know that nothing is wrong.
   find("summary").hidden = view.isGone !== false;
   find("summary").className = `card ${sorted[0]?.tone ?? "alive"}`;
   setText("verdict", all.length ? counted(all.length, "problem") : `No problems seen by ${view.local}`);
   find("caveat").hidden = all.length > 0;
-  fill(find("trouble"), bounded(sorted, "more-trouble").map(makeProblem));
+  fill(find("trouble"), bounded(sorted, "more-trouble", { total: all.length }).map(makeProblem));
 }
 
 function makeProblem({ card, tone, name, text }) {
