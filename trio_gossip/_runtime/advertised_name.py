@@ -118,16 +118,15 @@ class AdvertisedName:
             return False
         if is_loopback(address) and not is_loopback(me.address):
             return False
-        if self._belongs_to_peer(address):
+        if address in self._peer_addresses():
             return False
         bound = self._driver.transport.local_address
         is_dual_stack = bound.host == "::"
         return is_dual_stack or _is_ipv6(address) == _is_ipv6(bound)
 
-    def _belongs_to_peer(self, address: Address) -> bool:
+    def _peer_addresses(self) -> list[Address]:
         engine = self._driver.engine
-        own_name = engine.local.name
-        return any(peer.address == address and peer.name != own_name for peer in engine.members())
+        return [peer.address for peer in engine.members() if peer.name != engine.local.name]
 
     def _take_first_answer(self, address: Address) -> None:
         was_own = self._is_own(self._driver.engine.local.address)
@@ -175,10 +174,8 @@ class AdvertisedName:
 
     def _host_towards_peers(self) -> str | None:
         """Return the host that this member would advertise if it had been given no name."""
-        engine = self._driver.engine
-        peers = [peer.address for peer in engine.members() if peer.name != engine.local.name]
         with suppress(OSError):  # a custom transport need not know its address
-            return self._driver.transport.address_for(peers, keep=False).host
+            return self._driver.transport.address_for(self._peer_addresses(), keep=False).host
         return None
 
     def _is_own(self, address: Address) -> bool:
