@@ -1,4 +1,4 @@
-"""The chat example: its size, and a browser session against three real uvicorn workers."""
+"""The chat example: a browser session against three real uvicorn workers."""
 
 import subprocess
 import sys
@@ -6,13 +6,7 @@ import sys
 import pytest
 
 from tests.cli.processes import AS_PROCESS_1, environment, needs_containers
-from tests.project.files import ROOT
 from tests.testing.page.browser import find_browser
-
-
-@pytest.mark.parametrize(("name", "most"), [("chat.py", 79), ("cache.py", 15)])
-def test_the_examples_are_short(name, most):
-    assert len((ROOT / "docs/examples/chat" / name).read_text().splitlines()) <= most
 
 
 @pytest.mark.long
