@@ -8,6 +8,7 @@ from trio_gossip.web._reports import status_record
 
 @pytest.fixture(autouse=True)
 def no_loop_lag(monkeypatch):
+    """Keep a busy machine from adding the trouble "slow"."""
     monkeypatch.setattr("trio_gossip._runtime.loop_lag.Lag.snapshot", lambda _: LoopLag())
 
 
@@ -16,7 +17,12 @@ def kinds(member):
 
 
 @pytest.mark.parametrize(
-    ("quorum", "expected"), [("", ["cut off"]), ("a", []), ("b", ["no quorum", "cut off"])]
+    ("quorum", "expected"),
+    [
+        pytest.param("", ["cut off"], id="no quorum is configured"),
+        pytest.param("a", [], id="its own vote keeps the lease"),
+        pytest.param("b", ["no quorum", "cut off"], id="the only voter is unreachable"),
+    ],
 )
 async def test_a_member_without_responses_is_cut_off_unless_it_holds_the_lease_and_never_slow(
     gossip_network, quorum, expected
@@ -24,6 +30,7 @@ async def test_a_member_without_responses_is_cut_off_unless_it_holds_the_lease_a
     async with gossip_network.clusters("a", "b", "c", quorum=quorum) as (a, _, _):
         with gossip_network.isolate("a"):
             await gossip_network.run_for(10)
+            # This score (SLOW_SCORE) would mean "slow" if any peer responded.
             assert a.health_score >= 3
             assert kinds(a) == expected
 
@@ -36,6 +43,7 @@ async def test_a_member_whose_peers_respond_late_is_slow(gossip_network, monkeyp
 
 
 async def test_a_silent_host_is_trouble_only_between_the_start_and_the_leave(gossip_network):
+    """The only voter, b, never starts."""
     async with gossip_network.cluster("a", quorum="b") as a:
         assert kinds(a) == []
         await gossip_network.run_for(5)
@@ -49,6 +57,7 @@ async def test_a_lease_that_is_about_to_return_asks_for_no_check_of_the_hosts(go
         with gossip_network.isolate("a"):
             await gossip_network.run_for(5)
             assert "check that each listed host" in a.trouble()[1]
+        # Small steps catch the moment between the voter's first response and the new lease.
         for _ in range(100):
             await gossip_network.run_for(0.05)
             if "only just begun to respond" in a.trouble()[1]:

@@ -1,4 +1,8 @@
-"""Log handlers that block, raise or use the member, while its own thread logs."""
+"""Log handlers that block, raise or use the member, while its own thread logs.
+
+A relay runs the handlers in a second thread. ``cluster._thread.call`` logs from the member's
+thread, and ``cluster.close`` waits until the relay has handled all records.
+"""
 
 import logging
 import threading
@@ -45,6 +49,7 @@ def test_a_blocked_handler_does_not_stop_the_member_and_loses_no_record_silently
     with handling(lambda record: release.wait(60) and seen.append(record.getMessage())):
         for number in range(5):
             cluster._thread.call(logger.warning, "%d", number)
+        # The member responds while the handler is still blocked on the first record.
         assert cluster.trouble() is None
         assert seen == []
         release.set()
@@ -66,11 +71,14 @@ def test_a_fast_handler_has_run_before_the_member_goes_on(cluster, monkeypatch):
     monkeypatch.setattr(logs, "WAIT_SECONDS", 60)
     seen = []
     with handling(seen.append):
+        # Count in the member's thread, directly after the logging call has returned.
         assert cluster._thread.call(lambda: logger.warning("hello") or len(seen)) == 1
     assert seen[0].threadName == "trio-gossip"
 
 
-@pytest.mark.parametrize("kind", [ZeroDivisionError, SystemExit])
+@pytest.mark.parametrize(
+    "kind", [ZeroDivisionError, SystemExit], ids=["an ordinary exception", "a BaseException"]
+)
 def test_a_handler_that_raises_is_reported_and_gets_the_next_record(cluster, capsys, kind):
     def emit(record):
         raise kind(record.getMessage())
@@ -91,6 +99,7 @@ def test_a_handler_sees_the_context_of_the_record():
 
 
 def test_the_last_records_are_handled_before_the_thread_ends(monkeypatch):
+    # The logging call does not wait for the handlers, so the end of the block has to.
     monkeypatch.setattr(logs, "WAIT_SECONDS", 0)
     with logs.relayed_logs():
         logger.warning("hello")
@@ -99,6 +108,7 @@ def test_the_last_records_are_handled_before_the_thread_ends(monkeypatch):
 
 
 def test_slow_handlers_are_waited_for_only_once_in_each_window(monkeypatch):
+    """Every wait times out, so the first record of a window uses up all of ``WAIT_SECONDS``."""
     now, waits = 0, []
     monkeypatch.setattr(logs, "monotonic", lambda: now)
     relay = logs._Relay()

@@ -1,4 +1,8 @@
-"""Digests on pings and acks: which differences cause a response, an update or a comparison."""
+"""Digests on pings and acks: which differences cause a response, an update or a comparison.
+
+A digest is a sum with one term for each active member. So a peer that has missed a join has our
+digest minus that term, and a peer that has missed a leave has our digest plus that term.
+"""
 
 from itertools import pairwise
 from typing import ClassVar
@@ -41,7 +45,9 @@ from trio_gossip.engine.membership._digest import term_of
 OLD = 20
 """The encoded form of an age of nine minutes."""
 YOUNG = 3
+"""The encoded form of an age of a few milliseconds, at which updates may still be in flight."""
 ODD = 0x123456789ABCDEF
+"""A difference that no change explains. Tests vary it, because a repeated one is soon ignored."""
 
 
 def digest(made):
@@ -244,7 +250,7 @@ def test_a_difference_between_stable_tables_starts_a_comparison_at_once():
     assert made.count("repair_started") == made.count("repair_unexplained") == 1
 
 
-@pytest.mark.parametrize("mine", [True, False])
+@pytest.mark.parametrize("mine", [True, False], ids=["a local change", "a change at the peer"])
 def test_a_recent_change_on_either_side_delays_the_comparison(mine):
     made = settled("a")
     for count in range(1, 4):
@@ -253,6 +259,7 @@ def test_a_recent_change_on_either_side_delays_the_comparison(mine):
             made.receive("a", alive("b", 1 + count))
         probe(made, ODD + count, OLD if mine else YOUNG)
         assert made.count("repair_unexplained") == count
+        # The third difference in a row (MISMATCHES) starts a comparison despite the changes.
         assert len(made.messages(BucketSums)) == (count == 3)
 
 
@@ -291,6 +298,7 @@ def test_comparisons_begin_at_most_once_a_second():
         began += [made.now] * len(made.messages(BucketSums))
     assert len(began) > 3
     for one, other in pairwise(began):
+        # START_SECONDS with its jitter, plus up to two scan intervals until the next probe.
         assert 0.75 <= other - one <= 1.25 + 0.6
 
 
@@ -300,17 +308,20 @@ def test_comparisons_back_off_until_one_finds_a_difference():
         while not made.messages(BucketSums):
             probe(made, int(ODD + made.now * 1000))
         (request,) = made.messages(BucketSums)
+        # The peer reports that no bucket differs.
         made.receive("a", BucketRows(request.sequence, "a", 0, b""))
         assert made.engine._components.anti_entropy._backoff == wait
     assert made.count("repair_vain") == 6
     while not made.messages(BucketSums):
         probe(made, int(ODD + made.now * 1000))
     (request,) = made.messages(BucketSums)
+    # The peer reports that all 64 buckets differ.
     made.receive("a", BucketRows(request.sequence, "a", 2**64 - 1, bytes(7)))
     assert made.engine._components.anti_entropy._backoff == 1.0
 
 
 def test_a_record_that_a_peer_rejects_is_resent_with_backoff():
+    """A reply of two messages is the ack and the record. A reply of one is only the ack."""
     made = settled("a", "b")
     refused = term(made, "b")
     for _ in range(TRIES):
@@ -357,6 +368,7 @@ def test_each_plane_is_compared_and_repaired_separately():
     (ack,) = reply_to_ping(made, "a", ODD)
     assert unpack_sums(ack.summary)[1] == {0: digest(made), 5: 99}
     # Membership and state both differ, and the change logs explain both differences.
+    # The stub has code 5 and digest 99, so 92 differs by the 7 that it can explain.
     digests = {0: (digest(made) - term(made, "b")) & SUM_MASK, 5: 92}
     probe(made, 1, summary=pack_sums(OLD, digests))
     assert [each for sent in made.sent for each in sent.messages] == [
@@ -439,6 +451,7 @@ def test_a_restarted_suspect_with_an_empty_table_can_refute():
 
 
 def test_a_peer_with_other_plane_codes_is_reconciled_once_per_push_pull_interval():
+    """Another version has the plane under code 1, and its digests cannot be compared."""
     made = settled("a", push_pull_interval=20.0)
     plane = with_state(made)
     end = made.now + 30.0

@@ -14,24 +14,32 @@ pytestmark = pytest.mark.long
 
 
 def vacant(worker):
+    """Return the seeds at which the worker has found no member."""
     return worker.member._joiner.finder.finding.silence.vacant()
 
 
-@pytest.mark.parametrize("join", [HOSTS, [f"{each}:7946" for each in HOSTS], ["web"]])
+@pytest.mark.parametrize(
+    "join",
+    [HOSTS, [f"{each}:7946" for each in HOSTS], ["web"]],
+    ids=["hosts", "hosts with ports", "one name for all hosts"],
+)
 async def test_a_seed_behind_a_firewall_is_logged_once_although_another_host_is_known(site, join):
     site.network.set_name("web", *HOSTS)
     with site.network.isolate(THREE):
         one, _, _ = (site.launch(host, join=join)[0] for host in HOSTS)
         await trio.sleep(170)
         (text,), (seed,) = site.warnings[one.name], vacant(one)
-        assert (seed in text, THREE in seed, TWO in text) == (True, True, False)
+        assert seed in text
+        assert THREE in seed
+        assert TWO not in text
         assert (one.trouble, one.member.statistics().silent_seeds) == (None, 0)
     assert await until(lambda: is_whole(site.workers), 90)
     assert vacant(one) == []
 
 
-@pytest.mark.parametrize("port", ["", ":7946"])
+@pytest.mark.parametrize("port", ["", ":7946"], ids=["without a port", "with a port"])
 async def test_a_seed_whose_member_advertises_another_address_is_not_vacant(site, port):
+    """The seed is a virtual address that forwards to TWO, as that of a Kubernetes Service does."""
     site.network.add_host("10.96.0.1")
     await site.start(TWO)
     (worker,) = await site.start(ONE, join=[TWO, "10.96.0.1" + port])
@@ -48,10 +56,12 @@ async def test_a_host_that_has_left_and_an_unused_ip_version_are_not_vacant(site
     assert (vacant(one), site.warnings) == ([], {})
     silence, six = one.member._joiner.finder.finding.silence, Address("fd00::2", 0)
     silence.set_seeds({"web": [Address(TWO, 0), six], "other": [six]}, 0.0)  # the kit lacks IPv6
+    # "web" has a member at its IPv4 address, whereas "other" has only the silent IPv6 address.
     assert silence.overdue(90.0) == [("other", six)]
 
 
 async def test_a_bound_member_does_not_report_another_address_of_its_host(site):
+    """Debian resolves a host's own name to 127.0.1.1, where this member does not listen."""
     site.network.set_name("myself", "127.0.1.1")
     (worker,) = await site.start(ONE, bind=ONE, join=["myself"])
     await trio.sleep(15)
@@ -67,6 +77,7 @@ async def test_a_slow_link_is_not_reported_as_a_blocked_port(site):
 
 
 async def test_the_successor_of_a_killed_worker_does_not_warn_of_its_own_cluster(site):
+    """Without a seed, the successor forms a new cluster, and refuses exchanges with the old."""
     await site.start(ONE, 2)
     await site.stop(await site.start(TWO, join=[ONE]), is_crash=True)
     await trio.sleep(10)
@@ -75,7 +86,11 @@ async def test_the_successor_of_a_killed_worker_does_not_warn_of_its_own_cluster
     assert site.warnings[new.name] == []
 
 
-@pytest.mark.parametrize("writes_later", [False, True])
+@pytest.mark.parametrize(
+    "writes_later",
+    [False, True],
+    ids=["the store has every write", "a write after the store has stopped"],
+)
 async def test_the_last_member_warns_only_of_keys_that_no_store_has(site, writes_later):
     (stored,) = await site.start(ONE, store="gossip.db")
     (last,) = await site.start(TWO, join=[ONE])

@@ -1,4 +1,7 @@
-"""What the board does with the program's calls, and what it tells the program."""
+"""What the board does with the program's calls, and what it tells the program.
+
+``Ranked("ab")`` has the members a and b, of which a is the preferred runner.
+"""
 
 import attrs
 import pytest
@@ -27,7 +30,13 @@ from trio_gossip.services._jobs.wire import DONE, FOLLOWED, NO_PERIOD, PRESENT
 
 
 @pytest.mark.parametrize(
-    ("first", "second"), [(PLAIN, PERIODIC), (PERIODIC, PLAIN), (PLAIN, ONCE), (ONCE, PLAIN)]
+    ("first", "second"),
+    [
+        pytest.param(PLAIN, PERIODIC, id="periodic after singleton"),
+        pytest.param(PERIODIC, PLAIN, id="singleton after periodic"),
+        pytest.param(PLAIN, ONCE, id="once after singleton"),
+        pytest.param(ONCE, PLAIN, id="singleton after once"),
+    ],
 )
 def test_a_call_of_another_kind_is_refused_until_the_first_has_ended(first, second):
     board = Ranked("a")["a"]
@@ -38,7 +47,9 @@ def test_a_call_of_another_kind_is_refused_until_the_first_has_ended(first, seco
     assert board.offer(second, 0.0).spec == second
 
 
-@pytest.mark.parametrize("order", [1, -1])
+@pytest.mark.parametrize(
+    "order", [1, -1], ids=["the stricter call is second", "the stricter call is first"]
+)
 def test_two_calls_share_a_job_with_the_larger_majority(order):
     board, strict = Ranked("a")["a"], attrs.evolve(LEASED, voters="role=voter")
     first, second = (board.offer(spec, 0.0) for spec in (PLAIN, strict)[::order])
@@ -63,17 +74,19 @@ def test_a_displaced_job_leaves_no_entry_although_it_has_just_changed(monkeypatc
     assert list(board.tables.own) == [other.name]
 
 
-@pytest.mark.parametrize("is_done", [True, False])
+@pytest.mark.parametrize("is_done", [True, False], ids=["returned", "not returned"])
 def test_a_job_without_calls_is_dropped_on_release_unless_it_has_returned(is_done):
     world = Ranked("ab")
     job = world.call(PLAIN, "a")
     world.call(PLAIN, "b")
     world["a"].withdraw(job, is_done=is_done)
     world.exchange()
+    # The claim outlasts the call, until the job is released.
     assert world.running() == "a"
     world["a"].release(job)
     world.exchange()
-    assert (NAME in world["a"].jobs, world.running()) == (is_done, "" if is_done else "b")
+    assert (NAME in world["a"].jobs) == is_done
+    assert world.running() == ("" if is_done else "b")
 
 
 def test_a_job_that_has_returned_stays_so_on_a_member_that_has_left():
@@ -82,6 +95,7 @@ def test_a_job_that_has_returned_stays_so_on_a_member_that_has_left():
     job = world.call(TAGGED, "a")
     world["a"].withdraw(job, is_done=True)
     world["a"].release(job)
+    # A member that has left is missing from its own view.
     world.show("a", "")
     world.exchange()
     assert job.offered
@@ -103,14 +117,27 @@ def test_a_member_that_is_not_ready_starts_no_job():
     assert not world.call(PLAIN, "a").is_running
 
 
-@pytest.mark.parametrize(("spec", "is_running"), [(ONCE, False), (PLAIN, True)])
+@pytest.mark.parametrize(
+    ("spec", "is_running"),
+    [
+        pytest.param(ONCE, False, id="once"),
+        pytest.param(PLAIN, True, id="singleton"),
+    ],
+)
 def test_a_success_ends_only_a_once_only_job(spec, is_running):
     world = Ranked("a")
     world["a"].tables.learn(NAME, JobRecord(is_done=True))
     assert world.call(spec, "a").is_running is is_running
 
 
-@pytest.mark.parametrize(("holders", "is_kept"), [("a", True), ("b", True), ("", False)])
+@pytest.mark.parametrize(
+    ("holders", "is_kept"),
+    [
+        pytest.param("a", True, id="a job of this member"),
+        pytest.param("b", True, id="a job of another member"),
+        pytest.param("", False, id="a job of no member"),
+    ],
+)
 def test_the_limit_on_records_spares_the_jobs_of_any_member(monkeypatch, holders, is_kept):
     monkeypatch.setattr(archive, "SPARE_RECORDS_MAX", 0)
     world = Ranked("ab")
@@ -123,6 +150,7 @@ def test_the_limit_on_records_spares_the_jobs_of_any_member(monkeypatch, holders
 def test_a_member_bequeaths_its_records_once_when_it_closes():
     world = Ranked("ab")
     world["a"].tables.learn(NAME, JobRecord(is_done=True))
+    # Only the change from open to closed gives the peer something to receive.
     for is_open, unsent in ((True, 0), (False, 1), (False, 0)):
         world["a"].set_readiness(is_open=is_open)
         assert world["a"].tables.unsent() == [unsent]
@@ -132,12 +160,13 @@ def test_a_member_bequeaths_its_records_once_when_it_closes():
 @pytest.mark.parametrize(
     ("entries", "given_up", "first_token"),
     [
-        ([(CLAIMING, 5)], 0, 0),
-        ([(RUNNING, 5), (RUNNING, 7)], 0, 5),
-        ([(RUNNING, 5), (RUNNING, 7)], 6, 7),
+        pytest.param([(CLAIMING, 5)], 0, 0, id="a claim is no run"),
+        pytest.param([(RUNNING, 5), (RUNNING, 7)], 0, 5, id="no runner gave up"),
+        pytest.param([(RUNNING, 5), (RUNNING, 7)], 6, 7, id="the first runner gave up"),
     ],
 )
 def test_attempts_count_from_the_first_runner_that_has_not_given_up(entries, given_up, first_token):
+    """Each entry is flags and a token. Runners with tokens up to ``given_up`` have given up."""
     world = Ranked("ab")
     world["b"].tables.learn(NAME, JobRecord(given_up=given_up))
     job = world["b"].offer(ONCE, world.now)
@@ -147,7 +176,7 @@ def test_attempts_count_from_the_first_runner_that_has_not_given_up(entries, giv
     assert job.first_token == first_token
 
 
-@pytest.mark.parametrize("has_given_up", [True, False])
+@pytest.mark.parametrize("has_given_up", [True, False], ids=["given up", "not given up"])
 def test_the_next_call_counts_attempts_anew_only_if_the_last_has_given_up(has_given_up):
     world = Ranked("a")
     board, job = world["a"], world.call(ONCE, "a")
@@ -159,7 +188,11 @@ def test_the_next_call_counts_attempts_anew_only_if_the_last_has_given_up(has_gi
 
 @pytest.mark.parametrize(
     ("flags", "period", "is_followed"),
-    [(PRESENT, FOLLOWED, True), (PRESENT, NO_PERIOD, False), (0, FOLLOWED, False)],
+    [
+        pytest.param(PRESENT, FOLLOWED, True, id="the peer follows it"),
+        pytest.param(PRESENT, NO_PERIOD, False, id="the peer does not follow it"),
+        pytest.param(0, FOLLOWED, False, id="the peer does not have the job"),
+    ],
 )
 def test_a_schedule_is_followed_if_a_member_with_the_job_follows_it(flags, period, is_followed):
     world = Ranked("ab")
@@ -185,7 +218,13 @@ def test_a_changed_record_wakes_a_periodic_runner_and_all_once_only_calls(spec, 
     assert world.notified == {jobs[name] for name in expected}
 
 
-@pytest.mark.parametrize(("spec", "is_woken"), [(PLAIN, False), (ONCE, True)])
+@pytest.mark.parametrize(
+    ("spec", "is_woken"),
+    [
+        pytest.param(PLAIN, False, id="singleton"),
+        pytest.param(ONCE, True, id="once"),
+    ],
+)
 def test_the_end_of_another_runner_wakes_only_a_once_only_standby(spec, is_woken):
     world = Ranked("ab")
     world.pose("a", RUNNING, 1)
@@ -235,6 +274,7 @@ def test_a_missing_tag_is_no_obstacle_if_another_member_offers_the_job():
 def test_a_job_that_runs_or_has_returned_here_has_no_obstacle():
     world = Ranked("ab")
     board, job = world["a"], world.call(LEASED, "a")
+    # The majority is lost, which is an obstacle only while the job waits to run.
     world.fail("b")
     assert board.obstacle(job) is None
     board.release(job)
