@@ -118,7 +118,8 @@ async def test_a_peer_with_other_settings_is_named_until_it_is_corrected(
             assert gauge(a, "quorum_mismatch", "name") == {"b": 1}
             assert gauge(a, "quorum_mismatch", "reason") == {reason: 1}
             assert kinds(b) == (["wrong quorum"] if settings else [])
-            assert (a.is_ready, b.is_ready) == (True, True)
+            assert a.is_ready is True
+            assert b.is_ready is True
             await b.leave()
             assert not kinds(b)
         async with gossip_network.cluster("b", quorum="a") as b:

@@ -418,7 +418,8 @@ def test_false_as_text_neither_turns_encryption_off_nor_creates_a_socket(tmp_pat
     texts = dict.fromkeys(("accept_plain", "send_plain", "control"), "false")
     with start_member("a", HERE, keyring=Keyring([ONE]), **texts, **QUICK) as member:
         transport = member._inside._driver.transport
-        assert (transport.accept_plain, transport.send_plain) == (False, False)
+        assert transport.accept_plain is False
+        assert transport.send_plain is False
         assert list(tmp_path.iterdir()) == []
 
 

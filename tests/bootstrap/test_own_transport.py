@@ -239,7 +239,8 @@ def test_equal_partials_return_the_same_member(opener):
 def test_a_different_partial_restarts_the_member(opener, function, host):
     other = opener if function == "same" else Opener()
     with start_member("a", **opener.at("a")) as first, start_member("a", **other.at(host)) as new:
-        assert (first.is_running, new.is_running) == (False, True)
+        assert first.is_running is False
+        assert new.is_running is True
         assert opener.closed == ["a"]
 
 

@@ -30,4 +30,5 @@ def test_other_keys_restart_the_member(other):
         start_member("a", keyring=Keyring([OLD, NEW]), **QUICK) as first,
         start_member("a", keyring=other, **QUICK) as second,
     ):
-        assert (first.is_running, second.is_running) == (False, True)
+        assert first.is_running is False
+        assert second.is_running is True

@@ -199,7 +199,8 @@ async def test_a_signal_long_after_a_stop_request_forces_the_stop(mock_clock):
         stop.ask()  # a second request does not reset the debounce timer
         signal.raise_signal(signal.SIGINT)
         await wait_all_tasks_blocked()
-        assert (stop.forced, nursery.cancel_scope.cancel_called) == (True, True)
+        assert stop.forced is True
+        assert nursery.cancel_scope.cancel_called is True
 
 
 async def test_a_signal_blocked_by_the_parent_is_still_handled():

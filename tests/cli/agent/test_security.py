@@ -320,7 +320,8 @@ async def test_the_encrypted_transport_wraps_the_tls_transport(files, keyring):
     async with Security(settings, "a").wrap(inner) as transport:
         assert isinstance(transport, EncryptedTransport)
         assert isinstance(transport.inner, TLSTransport)
-        assert (transport.accept_plain, transport.send_plain) == (True, True)
+        assert transport.accept_plain is True
+        assert transport.send_plain is True
         assert transport._label == b"prod"
 
 

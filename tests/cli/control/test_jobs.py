@@ -208,7 +208,8 @@ async def test_an_action_without_a_key_is_a_prefix_and_gets_a_hint(path, word):
         done = await jobs(word, "--json")
         assert (await jobs("other")).stderr == ""
     assert [job["key"] for job in json.loads(done.stdout)["jobs"]] == [f"{word}-up"]
-    assert (done.exit_code, f"jobs {word} KEY" in done.stderr) == (0, True)
+    assert done.exit_code == 0
+    assert f"jobs {word} KEY" in done.stderr
 
 
 @pytest.mark.parametrize("words", ["start report", "run --tag role", "run a b"])

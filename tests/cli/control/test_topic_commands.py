@@ -100,7 +100,8 @@ async def test_bad_input_is_refused_in_one_line(path):
             async with await connect(path) as stream:
                 await stream.send_all(data)
                 ((_, kind, text),) = await read_all(stream)
-                assert (kind, "argument" in text) == ("error", True)
+                assert kind == "error"
+                assert "argument" in text
 
 
 @pytest.mark.parametrize("argv", [("publish", "t", "x"), ("subscribe", "t")])
@@ -110,10 +111,12 @@ async def test_topic_commands_fail_on_a_member_without_topic_support(path, argv)
 
     async with serving(path, old_agent):
         done = await command(*argv, "--control", path)
-        assert (done.exit_code, "without topics: upgrade it" in done.stderr) == (1, True)
+        assert done.exit_code == 1
+        assert "without topics: upgrade it" in done.stderr
     async with program(path, wire="memberlist"):
         done = await command(*argv, "--control", path)
-        assert (done.exit_code, "wire" in done.stderr) == (1, True)
+        assert done.exit_code == 1
+        assert "wire" in done.stderr
 
 
 @pytest.mark.long

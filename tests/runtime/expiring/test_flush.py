@@ -50,7 +50,8 @@ async def test_a_peer_that_accepts_no_connection_is_skipped_until_it_does(gossip
             assert keys(b).get("second") == b"v"
             assert "flush skips these members until they respond over TCP" in caplog.text
             kind, advice = a.trouble()
-            assert (kind, "'c'" in advice) == ("skipping", True)
+            assert kind == "skipping"
+            assert "'c'" in advice
         await trio.sleep(15)
         assert await write(a, "third") == ()
         assert keys(c).get("first") == b"v"

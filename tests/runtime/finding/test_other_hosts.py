@@ -31,7 +31,9 @@ async def test_hosts_behind_a_firewall_report_each_other_until_it_opens(site, po
         for workers, own, other in ((one, ONE, TWO), (two, TWO, ONE)):
             assert is_whole(workers)
             kind, text = workers[1].member.trouble()
-            assert (kind, other in text, own in text) == ("alone", True, False)
+            assert kind == "alone"
+            assert other in text
+            assert own not in text
             assert text in site.warnings[workers[1].name]
         assert workers[0].member.statistics().silent_seeds == 1
         metrics = {each.name: each for each in ClusterCollector(workers[0].member).collect()}
@@ -220,4 +222,6 @@ async def test_a_host_that_leaves_does_not_excuse_a_seed_that_has_never_responde
     await site.stop(two)
     await trio.sleep(10)
     kind, text = one.member.trouble()
-    assert (kind, THREE in text, TWO in text) == ("alone", True, False)
+    assert kind == "alone"
+    assert THREE in text
+    assert TWO not in text

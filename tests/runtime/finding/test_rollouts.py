@@ -48,7 +48,8 @@ async def test_a_rollout_that_drops_the_key_in_use_stops_with_the_cause(site, st
     first = await start(first.host, NEW)
     assert await until(lambda: first.trouble == "refused")
     assert "a key that our configuration does not list" in first.member.trouble()[1]
-    assert (first.member.is_ready, second.member.is_ready) == (False, True)
+    assert first.member.is_ready is False
+    assert second.member.is_ready is True
     assert keys_of(first) == (NEW.id,)
 
 

@@ -242,4 +242,5 @@ async def test_a_lone_member_gives_way_to_an_earlier_one_that_it_finds_later(sit
     site.network.slow(latency)
     assert await until(lambda: not second.member.is_ready)
     await trio.sleep(10)
-    assert (first.member.is_ready, second.member.is_ready) == (True, False)
+    assert first.member.is_ready is True
+    assert second.member.is_ready is False

@@ -224,10 +224,8 @@ async def test_a_plain_function_runs_once_in_a_thread_with_its_context_on_trio(t
         for each in three:
             nursery.start_soon(each.run_once, "job", migrate)
     ((thread, *rest),) = seen
-    assert (thread is threading.current_thread(), rest) == (
-        False,
-        ["shop", "job", three[0].local.name],
-    )
+    assert thread is not threading.current_thread()
+    assert rest == ["shop", "job", three[0].local.name]
 
 
 def test_functions_of_every_form_run_on_asyncio():

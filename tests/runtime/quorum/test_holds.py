@@ -43,7 +43,8 @@ async def test_a_lease_does_not_make_a_member_ready_that_is_still_catching_up(
     quorum = Quorum(me, me.readiness, lambda witnesses: me.readiness.set(Hold.STATE, "fetching"))
     nursery.start_soon(quorum.run)
     await trio.sleep(2 * LEASE)
-    assert (me.readiness.has_lease(), me.readiness.is_ready) == (True, False)
+    assert me.readiness.has_lease() is True
+    assert me.readiness.is_ready is False
 
 
 async def test_a_member_that_has_stopped_is_not_ready(nursery):

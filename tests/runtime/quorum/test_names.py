@@ -54,7 +54,8 @@ async def test_a_second_host_with_the_referees_answer_stops_in_a_partition(netwo
         network.partition(HOSTS[:1], HOSTS[1:2])
         for _ in range(12):
             await network.run_for(LEASE)
-            assert (members["a0"].is_ready, members["b0"].is_ready) == (True, False)
+            assert members["a0"].is_ready is True
+            assert members["b0"].is_ready is False
 
 
 @pytest.mark.parametrize(

@@ -90,7 +90,8 @@ async def test_a_handler_begins_to_hang_and_callers_cancel(gossip_network):
 
         await gossip_network.run_for(25)
         made, served = rows(web)["made"], rows(a)["served"]
-        assert (made["is_failing"], served["is_failing"]) == (True, True)
+        assert made["is_failing"] is True
+        assert served["is_failing"] is True
         assert sum(made["withdrawn_history"]) == totals(web).unanswered == 5
         await web.ask("a", "work")
         assert_green(web, a)

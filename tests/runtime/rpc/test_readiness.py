@@ -351,7 +351,8 @@ def test_a_hung_event_loop_takes_no_calls_and_keeps_its_job_for_a_while():
                 async with asyncio.timeout(1):
                     servers = {await web.ask_any(WORKER, "work") for _ in range(10)}
             await network.run_for(2)
-            assert (runner.encode() in servers, runs) == (False, [runner])
+            assert runner.encode() not in servers
+            assert runs == [runner]
             assert len({await web.ask_any(WORKER, "work") for _ in range(10)}) == 2
 
     network.run(main)

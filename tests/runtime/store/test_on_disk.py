@@ -80,7 +80,8 @@ async def test_a_file_that_is_deleted_just_before_the_end_is_made_again(
         elif last_step == "backup":
             await cluster.backup(copy)
     found = contents(copy if last_step == "backup" else path)
-    assert ("key" in dict(found["shared"]), len(found["lineage"])) == (True, 2)
+    assert "key" in dict(found["shared"])
+    assert len(found["lineage"]) == 2
 
 
 async def test_a_file_that_arrives_too_late_to_be_judged_is_not_refilled(path, monkeypatch, caplog):

@@ -212,4 +212,5 @@ async def test_a_member_that_has_long_run_alone_stays_ready(gossip_network):
         await trio.sleep(YOUNG_SECONDS + 1)
         a = await shop.start("a", store=STORE, join="lone")
         await trio.sleep(2)
-        assert (lone.is_ready, a.is_ready) == (True, False)
+        assert lone.is_ready is True
+        assert a.is_ready is False

@@ -72,7 +72,8 @@ def test_a_host_that_is_down_gets_one_connection_attempt_for_the_whole_timeout()
 def test_a_silent_port_is_queried_again_for_a_limited_time():
     survey, log, now = play(PLAN, {1: None})
     assert [ports for phase, ports in log if phase is SurveyPhase.LISTENING] == [[1], [1]]
-    assert (survey.silent, SILENT_SECONDS < now < 1.0) == ([1], True)
+    assert survey.silent == [1]
+    assert SILENT_SECONDS < now < 1.0
 
 
 def test_a_silent_signpost_is_waited_for_and_all_ports_are_probed():

@@ -285,7 +285,8 @@ def test_a_runner_learns_of_a_higher_token_from_a_member_without_the_job(has_rea
     job.read_token, higher = job.token * has_read, job.token + 10**9
     world.boards["agent"].tables.publish(job.name, JobRecord(higher))
     world.exchange()
-    assert (job.is_revoked, job.token > higher) == (has_read, not has_read)
+    assert job.is_revoked == has_read
+    assert (job.token > higher) == (not has_read)
 
 
 def test_only_voters_count_for_a_lease():

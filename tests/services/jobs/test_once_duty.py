@@ -59,7 +59,8 @@ def test_a_revoked_runner_does_not_wait_for_the_acknowledgement_of_its_attempt()
     world.advance()
     world.revoke()
     world.advance()
-    assert (world.duty.job.is_busy, world.duty.is_due) == (False, False)
+    assert world.duty.job.is_busy is False
+    assert world.duty.is_due is False
 
 
 def test_a_second_call_gives_up_while_the_first_awaits_an_acknowledgement():
@@ -151,9 +152,11 @@ def test_the_runner_keeps_a_failed_job_for_a_pause_and_then_passes_it_on(outcome
     job = world.duty.job
     world.run(101, outcome)
     assert world.advance() == pytest.approx(1)
-    assert (job.is_busy, job.is_stopping) == (True, False)
+    assert job.is_busy is True
+    assert job.is_stopping is False
     world.advance(world.now + 1)
-    assert (job.is_busy, job.is_stopping) == (False, True)
+    assert job.is_busy is False
+    assert job.is_stopping is True
 
 
 def test_a_pause_delays_no_handover():

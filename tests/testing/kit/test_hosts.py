@@ -71,7 +71,8 @@ def test_a_firewall_opens_while_a_worker_starts(network):
             async with workers(network, "two", "b", join=["one"]) as (b,):
                 assert not b.is_ready
                 await b.wait_ready()
-                assert (len(b.members()), 6 < network.now < 8) == (2, True)
+                assert len(b.members()) == 2
+                assert 6 < network.now < 8
 
     network.run(test)
 
@@ -99,7 +100,8 @@ async def test_a_virtual_address_leads_to_each_of_its_hosts(gossip_network):
     one.send_packet(b"x", Address("service", 7946))
     await trio.sleep(1)
     counts = [len(each.receive_packets_nowait()) for each in (one, two)]
-    assert (sum(counts), min(counts) > 0) == (20, True)
+    assert sum(counts) == 20
+    assert min(counts) > 0
 
 
 @pytest.mark.parametrize(

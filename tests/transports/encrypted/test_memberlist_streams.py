@@ -50,7 +50,8 @@ def assert_rejected(one, data, pattern):
 @given(LABELS, st.lists(st.binary(max_size=200), max_size=5), st.lists(st.integers(0, 99)))
 def test_content_round_trips_in_both_directions_in_any_chunking(label, contents, sizes):
     ours, theirs = opener(label=label), end(label=label)
-    assert (ours.can_seal, theirs.can_seal) == (True, True)
+    assert ours.can_seal is True
+    assert theirs.can_seal is True
     assert (ours.outgoing, theirs.outgoing) == (label_header(label), b"")
     for one, other, first in ((ours, theirs, ours.outgoing), (theirs, ours, b"")):
         data, content = first + b"".join(one.seal(each) for each in contents), b""
@@ -200,7 +201,8 @@ def test_garbage_yields_no_content_and_raises_only_stream_errors(
             for chunk in (head, *chunks):
                 assert one.feed_untrusted(chunk) == b""
         except PlainStreamError:
-            assert (accepts_plain, accepted) == (True, True)
+            assert accepts_plain is True
+            assert accepted is True
         except SealedStreamError:
             assert not one.may_end_here
 

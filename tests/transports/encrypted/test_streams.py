@@ -37,8 +37,10 @@ def established(**options):
     opener, acceptor = ends(**options)
     assert acceptor.feed_untrusted(take_outgoing(opener)) == b""
     assert opener.feed_untrusted(take_outgoing(acceptor)) == b""
-    assert (opener.can_seal, acceptor.can_seal) == (True, True)
-    assert (opener.ready, acceptor.ready) == (True, False)
+    assert opener.can_seal is True
+    assert acceptor.can_seal is True
+    assert opener.ready is True
+    assert acceptor.ready is False
     return opener, acceptor
 
 
@@ -67,7 +69,8 @@ def test_content_round_trips_in_both_directions_in_chunks_of_any_size(step):
     assert feed(opener, response) == b"early words"
     long = b"question" * (100 if step < 10 else RECORD_BYTES_MAX // 4 + 1)
     assert feed(acceptor, opener.seal(long) + opener.end()) == long
-    assert (acceptor.ended, opener.ended) == (True, False)
+    assert acceptor.ended is True
+    assert opener.ended is False
     assert_rejected(acceptor, opener.seal(b"x"), "sent data after its end record")
 
 
@@ -192,7 +195,8 @@ def test_a_member_that_missed_a_rotation_gets_the_keys_after_proving_the_old_key
     challenge = take_outgoing(acceptor)
     assert len(challenge) < 50, "no keys may be sent before the old key is proved"
     assert opener.feed_untrusted(challenge) == b""
-    assert (opener.ready, opener.can_seal) == (False, False)
+    assert opener.ready is False
+    assert opener.can_seal is False
     with pytest.raises(SealedStreamError, match=why):
         acceptor.feed_untrusted(take_outgoing(opener))
     assert not acceptor.can_seal

@@ -35,7 +35,8 @@ async def test_a_failed_dial_is_not_reset_so_that_its_alert_arrives():
     _, client = named("a")
     with trio.fail_after(10), pytest.raises(HandshakeError):
         await perform_handshake(inner, client, accepted=False)
-    assert (inner.is_closed, inner.was_reset) == (True, False)
+    assert inner.is_closed is True
+    assert inner.was_reset is False
 
 
 async def test_a_connection_that_only_tests_the_port_is_not_logged(pair, caplog):
