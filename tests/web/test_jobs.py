@@ -68,7 +68,9 @@ async def test_a_removed_job_exports_nothing_that_other_alerts_look_at(gossip_ne
         await gossip_network.run_for(15)
         (job,) = json.loads((await ask(Site(a, "").app, "/jobs"))[2])["jobs"]
         found = samples(generate_latest(registered(a)).decode())
-    assert (job["state"], job["problem"], job["failures"] > 3) == ("unoffered", "overdue", True)
+    assert job["state"] == "unoffered"
+    assert job["problem"] == "overdue"
+    assert job["failures"] > 3
     names = "unoffered", "overdue_seconds", "failures", "unsuccessful_seconds"
     assert [found[f"job_{name}", "removed", ""] for name in names] == [1, 0, 0, 0]
 

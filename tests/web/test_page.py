@@ -166,7 +166,9 @@ async def test_a_token_link_sets_a_cookie_and_redirects_without_the_token(gossip
             given = quote(token)
             status, headers, _ = await ask(app, f"{path}?token={given}&name=b+c", headers=there)
             cookie = headers["set-cookie"]
-            assert (status, token in cookie, given in cookie) == (303, False, False)
+            assert status == 303
+            assert token not in cookie
+            assert given not in cookie
             assert "HttpOnly" in cookie
             assert "SameSite=lax" in cookie  # the link may be on another site's page
             return app, cookie.partition(";")[0], headers["location"]
@@ -394,7 +396,8 @@ async def test_the_page_shows_left_members_tag_filters_and_isolation(browser, mo
                 given = [f"ip-10-0-1-23-48213-a1b2{each:02}" for each in range(count)]
                 fitted = f"fitLabels(find('ring').getContext('2d'), {given}, 400).labels"
                 labels = ["".join(lines) for lines in await value(f"[...{fitted}.values()]")]
-                assert (labels == given, len(set(labels))) == (is_whole, count)
+                assert (labels == given) == is_whole
+                assert len(set(labels)) == count
             await value("document.querySelector('.alive .tag').click()")
             assert len(await value(names)) == 2, "the filter zone=x must not match zone=xy"
             await value(
