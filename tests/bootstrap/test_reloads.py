@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.compatibility.versions import unpack
+from tests.compatibility.versions import importing_from, unpack
 from tests.hosts import hosts
 from tests.project.files import ROOT
 from trio_gossip_transports import Key, Keyring
@@ -44,13 +44,12 @@ class Site:
             self._keys[application] = str(folder / f"{application}.keys")
             Keyring([Key.generate()]).save(self._keys[application])
         for version, code in versions.items():
-            path = os.pathsep.join([str(code), str(code / "transports")])
             for host, namespace in enumerate(namespaces):
                 program = self._programs[host, version] = subprocess.Popen(
-                    [*namespace.prefix, sys.executable, "-P", str(PROGRAM)],
+                    [*namespace.prefix, sys.executable, str(PROGRAM)],
                     stdin=subprocess.PIPE,
                     stdout=subprocess.PIPE,
-                    env=os.environ | {"PYTHONPATH": path, "PYTEST_GOSSIP_RUN": ""},
+                    env=os.environ | importing_from(code) | {"PYTEST_GOSSIP_RUN": ""},
                 )
                 self._readers.append(threading.Thread(target=self._read, args=[program]))
                 self._readers[-1].start()

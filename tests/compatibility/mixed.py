@@ -10,6 +10,8 @@ import threading
 from contextlib import suppress
 from pathlib import Path
 
+from tests.compatibility.versions import importing_from
+
 PROGRAM = Path(__file__).with_name("reporting_member.py")
 HOST = "127.0.0.1"
 PATIENCE = 60.0
@@ -52,11 +54,10 @@ class Life:
         packages = (code / "trio_gossip", code / "transports" / "trio_gossip_transports")
         self._runs = [("Runs", str(package / "__init__.py")) for package in packages]
         self._process = subprocess.Popen(
-            # -P keeps the program's directory off the import path.
-            [sys.executable, "-P", str(PROGRAM), name, self.id, str(port)],
+            [sys.executable, str(PROGRAM), name, self.id, str(port)],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
-            env=os.environ | {"PYTHONPATH": os.pathsep.join(str(each.parent) for each in packages)},
+            env=os.environ | importing_from(code),
         )
         self._reader = threading.Thread(target=self._read)
         self._reader.start()

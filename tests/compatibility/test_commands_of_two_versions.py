@@ -1,7 +1,6 @@
 """The commands of one version work on the members of another, through the control socket."""
 
 import json
-import os
 import shlex
 import subprocess
 from contextlib import asynccontextmanager
@@ -10,7 +9,7 @@ import pytest
 import trio
 
 from tests.cli.processes import COMMAND, PATIENCE, ROOT, agent, command
-from tests.compatibility.versions import unpack
+from tests.compatibility.versions import importing_from, unpack
 
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
 
@@ -22,10 +21,10 @@ LAST_WITH_ONE_TAG = "0.13"
 TAGS = ("--tag", "stage=production", "--tag", "role=web")
 
 
-def importing_from(code):
+def prefix_for(code):
     """Return a command prefix that makes Python import the packages in the folder ``code``."""
-    paths = os.pathsep.join([str(code), str(code / "transports")])
-    return ["env", f"PYTHONPATH={paths}", "PYTHONSAFEPATH=1"]
+    assignments = [f"{name}={value}" for name, value in importing_from(code).items()]
+    return ["env", *assignments]
 
 
 @asynccontextmanager
@@ -38,14 +37,14 @@ async def member_and_commands(member_code, command_code, folder, *options):
             result = await command(*words, *control)
             assert result.exception is None or isinstance(result.exception, SystemExit)
             return result.exit_code, result.stdout
-        line = [*importing_from(command_code), *COMMAND, *words, *control]
+        line = [*prefix_for(command_code), *COMMAND, *words, *control]
         with trio.fail_after(PATIENCE):
             done = await trio.run_process(
                 line, stdin=subprocess.DEVNULL, capture_stdout=True, check=False
             )
         return done.returncode, done.stdout.decode()
 
-    async with agent("a", *control, *options, prefix=importing_from(member_code)) as (process, _):
+    async with agent("a", *control, *options, prefix=prefix_for(member_code)) as (process, _):
         yield run
         await decoded(run, "leave")
         assert await process.end() == 0

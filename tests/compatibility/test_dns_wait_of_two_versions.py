@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.compatibility.mixed import PATIENCE, lasting_port
-from tests.compatibility.versions import unpack
+from tests.compatibility.versions import importing_from, unpack
 from tests.project.files import ROOT
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -30,7 +30,7 @@ def start(versions):
         process = stack.enter_context(
             subprocess.Popen(
                 [sys.executable, PROGRAM, name, str(patience), *seeds],
-                env={**os.environ, "PYTHONPATH": f"{code}{os.pathsep}{code / 'transports'}"},
+                env=os.environ | importing_from(code),
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE,

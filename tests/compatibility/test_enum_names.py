@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.compatibility.versions import unpack
+from tests.compatibility.versions import importing_from, unpack
 from tests.project.files import ROOT
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -27,8 +27,8 @@ with start_member("a", "127.0.0.1:0", tags=tags, store=sys.argv[1]) as member:
 
 def test_a_job_that_0_14_has_finished_under_an_enum_does_not_run_again(tmp_path):
     def run(code):
-        command = [sys.executable, "-P", "-c", PROGRAM, tmp_path / "store.db"]
-        env = os.environ | {"PYTHONPATH": f"{code}{os.pathsep}{code / 'transports'}"}
+        command = [sys.executable, "-c", PROGRAM, tmp_path / "store.db"]
+        env = os.environ | importing_from(code)
         return subprocess.run(
             command, env=env, capture_output=True, text=True, check=True, timeout=60
         )

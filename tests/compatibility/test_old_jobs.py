@@ -12,7 +12,7 @@ import pytest
 
 from tests.compatibility.job_worker import KEYS
 from tests.compatibility.mixed import PATIENCE, lasting_port
-from tests.compatibility.versions import unpack
+from tests.compatibility.versions import importing_from, unpack
 from tests.project.files import ROOT
 from trio_gossip._runtime.jobs.ranking import Ranking
 
@@ -36,10 +36,10 @@ class Workers(ExitStack):
         self._ports[name] = port
         process = self._processes[name] = self.enter_context(
             subprocess.Popen(
-                [sys.executable, "-P", WORKER, name, str(port), str(seed), self._passes],
+                [sys.executable, WORKER, name, str(port), str(seed), self._passes],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
-                env=os.environ | {"PYTHONPATH": f"{code}{os.pathsep}{code / 'transports'}"},
+                env=os.environ | importing_from(code),
             )
         )
         reader = threading.Thread(target=self._read, args=(name, process))

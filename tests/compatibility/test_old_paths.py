@@ -17,7 +17,7 @@ import pytest
 
 import trio_gossip
 import trio_gossip_transports
-from tests.compatibility.versions import unpack
+from tests.compatibility.versions import importing_from, unpack
 from tests.project.files import ROOT, project_files
 from trio_gossip import Address, Config, JoinError, Member
 from trio_gossip._moved import MOVED
@@ -55,8 +55,8 @@ errors = [
 
 def run(script, code=ROOT):
     """Run a script in a new process that imports the packages from ``code``; return its output."""
-    environment = os.environ | {"PYTHONPATH": f"{code}{os.pathsep}{code / 'transports'}"}
-    command = [sys.executable, "-P", "-c", script]
+    environment = os.environ | importing_from(code)
+    command = [sys.executable, "-c", script]
     done = subprocess.run(command, env=environment, capture_output=True, timeout=120, check=False)
     assert done.returncode == 0, done.stderr.decode()
     return done.stdout

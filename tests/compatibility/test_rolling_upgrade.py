@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.compatibility.mixed import PATIENCE, lasting_port
-from tests.compatibility.versions import unpack, versions_since
+from tests.compatibility.versions import importing_from, unpack, versions_since
 from tests.project.files import ROOT
 from trio_gossip._util.version import VERSION
 
@@ -40,13 +40,13 @@ class Hosts(ExitStack):
     def launch(self, name, code, quorum):
         """Start a member without waiting for it."""
         address = f"{ADDRESSES[name[0]]}:{lasting_port()}"
-        command = [sys.executable, "-P", PROGRAM, name, f"{name[0]}.db", address, ",".join(quorum)]
+        command = [sys.executable, PROGRAM, name, f"{name[0]}.db", address, ",".join(quorum)]
         process = subprocess.Popen(
             [*command, *self._seeds.values()],
             cwd=self._folder,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
-            env=os.environ | {"PYTHONPATH": f"{code}{os.pathsep}{code / 'transports'}"},
+            env=os.environ | importing_from(code),
         )
         self.enter_context(process)
         self.reports[name] = defaultdict(list)

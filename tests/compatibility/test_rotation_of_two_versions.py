@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.compatibility.mixed import HOST, lasting_port
-from tests.compatibility.versions import unpack
+from tests.compatibility.versions import importing_from, unpack
 from tests.project.files import ROOT
 from trio_gossip_transports import Key, Keyring
 
@@ -34,12 +34,12 @@ def test_a_rotation_with_a_member_of_0_8_fails_at_most_its_first_calls(tmp_path)
             Keyring([old_key]).save(tmp_path / f"{name}.keys")
             port = lasting_port()
             process = subprocess.Popen(
-                [sys.executable, "-P", PROGRAM, name, f"{name}.keys", str(port), *seeds],
+                [sys.executable, PROGRAM, name, f"{name}.keys", str(port), *seeds],
                 cwd=tmp_path,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 text=True,
-                env=os.environ | {"PYTHONPATH": f"{code}{os.pathsep}{code / 'transports'}"},
+                env=os.environ | importing_from(code),
             )
             processes[name] = stack.enter_context(process)
             stack.callback(process.kill)

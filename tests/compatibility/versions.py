@@ -1,4 +1,4 @@
-"""The table of released versions, and the extraction of their code from the git history."""
+"""The table of released versions, and the means to extract their code and run it in a child."""
 
 import io
 import os
@@ -39,6 +39,8 @@ REQUIRE_VARIABLE = "REQUIRE_OLD_VERSIONS"
 ``CI`` would not do, because hosted jobs also set it in shallow clones and source archives.
 """
 
+IMPORT_CHECK = ROOT / "tests" / "compatibility" / "import_check"
+
 
 def current_version():
     """Return the version that this code shows to peers: the next one, once work on it has begun."""
@@ -59,6 +61,21 @@ def unpack(version, folder, paths=("trio_gossip", "transports")):
     with zipfile.ZipFile(io.BytesIO(zipped)) as archive:
         archive.extractall(folder)
     return folder
+
+
+def importing_from(code):
+    """Return the environment variables that make a child process run the version in ``code``.
+
+    That folder is a result of ``unpack``, or ``ROOT`` for today's code. The child exits with an
+    error if it would import either package from anywhere else.
+    """
+    folders = [code, code / "transports", IMPORT_CHECK]
+    return {
+        "PYTHONPATH": os.pathsep.join(map(str, folders)),
+        # Otherwise `-c` and `-m` look first in the working directory, which holds today's code.
+        "PYTHONSAFEPATH": "1",
+        "EXPECTED_CODE": str(code),
+    }
 
 
 def read_history(*arguments):

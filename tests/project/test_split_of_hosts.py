@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli.processes import run
-from tests.compatibility.versions import unpack
+from tests.compatibility.versions import importing_from, unpack
 from tests.hosts import hosts
 from tests.project.files import ROOT
 
@@ -51,11 +51,11 @@ class Site:
 
     def _python(self, prefix, program, *arguments, code=ROOT):
         process = subprocess.Popen(
-            [*prefix, sys.executable, "-P", HERE / program, *arguments],
+            [*prefix, sys.executable, HERE / program, *arguments],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
-            env=os.environ | {"PYTHONPATH": f"{code}{os.pathsep}{code / 'transports'}"},
+            env=os.environ | importing_from(code),
         )
         self._stack.enter_context(process)
         self._stack.callback(process.kill)

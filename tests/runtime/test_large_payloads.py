@@ -10,7 +10,7 @@ from contextlib import AsyncExitStack
 import pytest
 import trustme
 
-from tests.compatibility.versions import unpack
+from tests.compatibility.versions import importing_from, unpack
 from trio_gossip import Keyring, open_member, start_member
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -78,13 +78,12 @@ sys.stdin.read()
 @pytest.mark.parametrize("version", ["0.3", "0.4", "0.5"])
 def test_an_earlier_release_accepts_the_chunks_of_a_long_call(version, tmp_path):
     unpack(version, tmp_path)
-    path = os.pathsep.join([str(tmp_path), str(tmp_path / "transports")])
     payload = os.urandom(SIZE)
     with (
         subprocess.Popen(
             [sys.executable, "-c", ECHO],
             cwd=tmp_path,
-            env=os.environ | {"PYTHONPATH": path},
+            env=os.environ | importing_from(tmp_path),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,

@@ -12,7 +12,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 from tests.compatibility.mixed import PATIENCE
-from tests.compatibility.versions import unpack
+from tests.compatibility.versions import importing_from, unpack
 from tests.project.files import ROOT
 from tests.spans import paths, record_spans
 from trio_gossip import start_member
@@ -26,10 +26,10 @@ INSTRUMENT = ("-c", "from opentelemetry.instrumentation.auto_instrumentation imp
 
 @pytest.fixture
 def start():
-    def start(*arguments, path, pass_fds=(), **variables):
+    def start(*arguments, pass_fds=(), **variables):
         process = subprocess.Popen(
             [sys.executable, *arguments],
-            env=os.environ | variables | {"PYTHONPATH": os.pathsep.join(map(str, path))},
+            env=os.environ | variables,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             pass_fds=pass_fds,
@@ -59,7 +59,8 @@ def test_a_request_to_fastapi_that_calls_another_process_is_one_trace(start, tmp
         pytest.importorskip(module)
     declare_entry_point(tmp_path)
     log = tmp_path / "spans"
-    options = {"path": [tmp_path, ROOT, ROOT / "transports"], "SPANS": str(log)}
+    folders = [tmp_path, ROOT, ROOT / "transports"]
+    options = {"PYTHONPATH": os.pathsep.join(map(str, folders)), "SPANS": str(log)}
     python = (*INSTRUMENT, sys.executable, "-m")
     worker = start(*python, "tests.servers.traced", **options)
     seed = worker.stdout.readline().strip()
@@ -87,7 +88,7 @@ def test_calls_pass_to_and_from_a_member_that_does_not_trace(start, tmp_path, mo
     with record_spans() as spans, start_member("new", "127.0.0.1:0", tags={"role": "new"}) as new:
         new.answers("work")(lambda _: b"new")
         program = ROOT / "tests" / "compatibility" / "calling.py"
-        other = start(program, "other", str(new.local.address), path=[code, code / "transports"])
+        other = start(program, "other", str(new.local.address), **importing_from(code))
         other.stdout.readline()
         new.within(PATIENCE).wait_member("other")
         for size in (1, new.config.message_bytes_max):
@@ -105,4 +106,4 @@ def test_nothing_of_opentelemetry_is_imported_without_tracing(start):
             a.run_once("job", a.ask, "a", "work")
         print("opentelemetry" in sys.modules)
     """
-    assert start("-c", code, path=[ROOT, ROOT / "transports"]).stdout.read() == "False\n"
+    assert start("-c", code, **importing_from(ROOT)).stdout.read() == "False\n"

@@ -11,7 +11,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from tests.compatibility.mixed import PATIENCE, lasting_port
-from tests.compatibility.versions import unpack
+from tests.compatibility.versions import importing_from, unpack
 from tests.project.files import ROOT
 
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
@@ -37,13 +37,12 @@ with trio_gossip.start_member(name, "127.0.0.1:0", http=http) as member:
 
 @contextmanager
 def worker(name, code, http):
-    path = os.pathsep.join([str(code), str(code / "transports")])
     with subprocess.Popen(
-        [sys.executable, "-P", "-c", PROGRAM, name, http],
+        [sys.executable, "-c", PROGRAM, name, http],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,
-        env=os.environ | {"PYTHONPATH": path, "TRIO_GOSSIP_HTTP_TOKEN": ""},
+        env=os.environ | importing_from(code) | {"TRIO_GOSSIP_HTTP_TOKEN": ""},
     ) as process:
         assert process.stdout.readline().startswith(str(code))
         yield

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.compatibility.versions import unpack
+from tests.compatibility.versions import importing_from, unpack
 from trio_gossip import open_member, start_member
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -174,11 +174,10 @@ print(len(cluster.shared.items()))
 
 def test_writes_are_flushed_to_a_member_of_an_earlier_commit(tmp_path, caplog):
     unpack("0.3", tmp_path)
-    path = os.pathsep.join([str(tmp_path), str(tmp_path / "transports")])
     with subprocess.Popen(
         [sys.executable, "-c", OLD_MEMBER],
         cwd=tmp_path,
-        env=os.environ | {"PYTHONPATH": path},
+        env=os.environ | importing_from(tmp_path),
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,

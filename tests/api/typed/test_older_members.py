@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from tests.api.typed.game import GOOD, ILLEGAL, MOVE, Board, IllegalMoveError
-from tests.compatibility.versions import unpack
+from tests.compatibility.versions import importing_from, unpack
 from trio_gossip import AnswerError, start_member
 
 OLD_MEMBER = """
@@ -40,13 +40,12 @@ def test_each_side_calls_the_other_and_an_older_caller_gets_an_answer_error(tmp_
         raise IllegalMoveError(move)
 
     unpack("0.5", tmp_path)
-    path = os.pathsep.join([str(tmp_path), str(tmp_path / "transports")])
     with start_member("new", "127.0.0.1:0", leave_linger=0) as new:
         new.answers(MOVE)(refuse)
         with subprocess.Popen(
             [sys.executable, "-c", OLD_MEMBER, str(new.local.address)],
             cwd=tmp_path,
-            env=os.environ | {"PYTHONPATH": path},
+            env=os.environ | importing_from(tmp_path),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
         ) as old:

@@ -10,7 +10,7 @@ import trio
 
 from tests.compatibility.mixed import HOST, PATIENCE
 from tests.compatibility.old_members import old_member
-from tests.compatibility.versions import unpack
+from tests.compatibility.versions import importing_from, unpack
 from trio_gossip import LocalProtocolError, open_member, start_member
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -99,7 +99,7 @@ def test_the_keys_in_a_store_outlast_a_rollback(code, tmp_path):
         for key in ("kept", "deleted"):
             revoked(member).set_text(key, "1")
         revoked(member).delete("deleted")
-    env = os.environ | {"PYTHONPATH": f"{code}{os.pathsep}{code / 'transports'}"}
+    env = os.environ | importing_from(code)
     command = [sys.executable, "-c", ROLLED_BACK]
     done = subprocess.run(
         command, cwd=tmp_path, env=env, capture_output=True, text=True, timeout=PATIENCE
@@ -118,8 +118,8 @@ def holder_of_0_7(code, name, *seeds):
 @contextmanager
 def holder(release, code, name, *seeds):
     """Run a member until the block ends, when it leaves. Yield its address and a way to ask it."""
-    env = os.environ | {"PYTHONPATH": f"{code}{os.pathsep}{code / 'transports'}"}
-    command = [sys.executable, "-P", "-c", HOLDER, name, f"{HOST}:0", *seeds]
+    env = os.environ | importing_from(code)
+    command = [sys.executable, "-c", HOLDER, name, f"{HOST}:0", *seeds]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     with subprocess.Popen(command, env=env, text=True, **pipes) as process:
 
@@ -187,8 +187,8 @@ def test_a_large_value_in_a_store_outlasts_a_rollback_unless_its_key_is_written(
         for key in ("kept", "deleted"):
             revoked(member).set(key, LARGE)
         revoked(member).set_text("small", "1")
-    env = os.environ | {"PYTHONPATH": f"{code}{os.pathsep}{code / 'transports'}"}
-    command = [sys.executable, "-P", "-c", ROLLED_BACK_TO_0_7]
+    env = os.environ | importing_from(code)
+    command = [sys.executable, "-c", ROLLED_BACK_TO_0_7]
     done = subprocess.run(
         command, cwd=tmp_path, env=env, capture_output=True, text=True, timeout=PATIENCE
     )

@@ -10,7 +10,7 @@ from contextlib import closing, contextmanager
 
 import pytest
 
-from tests.compatibility.versions import unpack, versions_since
+from tests.compatibility.versions import importing_from, unpack, versions_since
 from tests.project.files import ROOT
 from tests.runtime.replicas.deployment import Process
 from trio_gossip import Config, ConfigError, start_member
@@ -94,8 +94,8 @@ def test_a_disk_that_hangs_keeps_nobody_from_loading_or_stopping(store, monkeypa
 @pytest.mark.parametrize("version", versions_since("0.5"))
 def test_an_older_version_uses_the_file_and_leaves_the_replica_alone(store, tmp_path, version):
     old = unpack(version, tmp_path / "old")
-    variables = os.environ | {"PYTHONPATH": f"{old}{os.pathsep}{old / 'transports'}"}
-    command = [sys.executable, "-P", "-c", OLD_PROGRAM, store]
+    variables = os.environ | importing_from(old)
+    command = [sys.executable, "-c", OLD_PROGRAM, store]
     subprocess.run(command, env=variables, check=True, timeout=120)
     with worker_with(store) as worker:
         assert (worker.words, worker.cluster.shared.get("key")) == ({b"precious"}, b"value")

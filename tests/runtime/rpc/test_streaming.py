@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from tests.compatibility.mixed import PATIENCE
-from tests.compatibility.versions import unpack
+from tests.compatibility.versions import importing_from, unpack
 from tests.project.files import ROOT
 from tests.spans import record_spans
 from trio_gossip import (
@@ -209,7 +209,7 @@ def test_a_member_without_streams_gives_and_gets_a_clear_error(tmp_path):
     code = unpack("0.6", tmp_path)
     with subprocess.Popen(
         [sys.executable, ROOT / "tests/compatibility/calling.py", "old"],
-        env={**os.environ, "PYTHONPATH": f"{code}{os.pathsep}{code / 'transports'}"},
+        env=os.environ | importing_from(code),
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,

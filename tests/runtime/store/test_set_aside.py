@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from tests.compatibility.mixed import PATIENCE
-from tests.compatibility.versions import unpack
+from tests.compatibility.versions import importing_from, unpack
 from trio_gossip import LocalProtocolError, start_member
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -40,7 +40,7 @@ trio.run(main)
 
 def test_keys_that_are_set_aside_are_named_listed_and_restored(tmp_path, caplog):
     code = unpack("0.6", tmp_path / "old")
-    env = os.environ | {"PYTHONPATH": f"{code}{os.pathsep}{code / 'transports'}"}
+    env = os.environ | importing_from(code)
     command = [sys.executable, "-c", WRITER]
     subprocess.run(command, cwd=tmp_path, env=env, check=True, timeout=PATIENCE)
 
