@@ -28,13 +28,15 @@ class Worker:
     """A worker process, whose side's methods are called through :meth:`run`."""
 
     def __init__(self, side, *, code=ROOT, **options):
-        path = os.pathsep.join([str(code), str(code / "transports")])
+        # Imported here, because the child runs this file too, and a release has no `tests`.
+        from tests.compatibility.versions import importing_from
+
         self._process = subprocess.Popen(
-            [sys.executable, "-P", __file__, side, repr(options)],
+            [sys.executable, __file__, side, repr(options)],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
-            env=os.environ | {"PYTHONPATH": path},
+            env=os.environ | importing_from(code),
         )
 
     def begin(self, calls):
