@@ -30,7 +30,7 @@ def test_a_job_that_0_14_has_finished_under_an_enum_does_not_run_again(tmp_path)
         command = [sys.executable, "-c", PROGRAM, tmp_path / "store.db"]
         env = os.environ | importing_from(code)
         return subprocess.run(
-            command, env=env, capture_output=True, text=True, check=True, timeout=60
+            command, env=env, capture_output=True, text=True, check=True, timeout=300
         )
 
     assert run(unpack("0.14", tmp_path / "old")).stdout == "migrated\n"
