@@ -10,10 +10,11 @@ checks what must hold during the fault, and ends it. Then each application has t
 ``early``      A member is not ready before it has the state,
 ``stuck``      but becomes ready in bounded time, or says why not.
 ``silent``     A member that has reached no other host of its seeds says so,
-``noisy``      but logs no warning that the faults do not explain.
+``noisy``      but logs no warning for which ``excuses.py`` has no excuse.
 =============  ======================================================================
 
-``python -m tests.runtime.finding.histories FIRST COUNT`` counts the broken promises of many seeds.
+``python -m tests.runtime.finding.histories FIRST COUNT`` counts the broken promises of many seeds,
+and the excused warnings.
 """
 
 import logging
@@ -24,11 +25,21 @@ from contextlib import ExitStack
 
 import trio
 
+from tests.runtime.finding.excuses import (
+    ISOLATED,
+    NO_SEED,
+    NO_STATE,
+    SECOND_ADDRESSES,
+    SEED_HOSTS,
+    VIRTUAL_ADDRESS,
+    Excuse,
+    Excuses,
+    Fault,
+)
 from tests.runtime.finding.site import HOSTS, KEY, WRONG_KEY, is_whole, open_site, until
 from trio_gossip.testing import GossipNetwork
 from trio_gossip_transports import Key
 
-SEED_HOSTS = HOSTS[:2]
 KEYS = {"shop": KEY, "blog": Key(b"b" * 32)}
 LAYOUTS = ("addresses", "name", "public interface", "vpn", "virtual address")
 SCENES = (
@@ -37,35 +48,6 @@ SCENES = (
 )
 WORKERS_MAX = 3
 """Maximum number of workers of one application on one host, except during a reload."""
-
-NO_SEED = (
-    "seeds could be joined",
-    "no other host is known",
-    "has ever been found at",
-    "lists several hosts but not this one",
-)
-NO_NETWORK = (*NO_SEED, "has responded yet", "declared this member failed", "may be isolated")
-OTHER_KEY = ("not on our keyring", "does not know our key")
-STRANGER = (*OTHER_KEY, "to another one")
-EXPLAINS = {
-    "crash": STRANGER,  # the other application may take the port, which the survivors retry
-    "pause": ("has responded yet", *STRANGER),  # a silent process is dialled, whoever it is
-    "paused_stranger": STRANGER,
-    "no_beacons": STRANGER,
-    "partition": NO_NETWORK,
-    "late_firewall": NO_NETWORK,
-    "closed_firewall": NO_NETWORK,
-    "late_name": (*NO_SEED, "unknown host"),
-    "wrong_key": (
-        *(*NO_NETWORK, *OTHER_KEY, "does not encrypt", "has no keys or label"),
-        *("cannot join this member", "cannot be joined", "refused this host have gone"),
-    ),
-    "locked_store": ("has locked it",),
-}
-"""Words of the warnings that each scene's fault explains. The other scenes explain none."""
-
-AFTERMATH_SECONDS = 15.0
-"""A fault also explains warnings in the scenes that begin this soon after its own has ended."""
 
 
 class BrokenPromiseError(AssertionError):
@@ -89,20 +71,20 @@ class History:
         """The applications and hosts whose store has the flag."""
         self.foreign_stores = set()
         """Those of them that were out of use while their application began again without data."""
-        self.excuses = defaultdict(set)
-        """Words of the warnings that the absence of others explains, by the worker's name."""
+        self.excuses = Excuses(self.layout, has_keys=self.has_keys)
         self.crashed = defaultdict(set)
         """The applications whose workers have crashed, by the address that they had."""
-        self.fault_ends = {}
+        self.fault = None
+        """The fault of the current scene."""
         self.seeds = list(SEED_HOSTS) if self.layout == "addresses" else ["seeds.example"]
         self.network.set_name("seeds.example", *SEED_HOSTS, delay=rng.choice([0.001, 0.05]))
-        for number, host in enumerate(HOSTS):
+        for host, address in SECOND_ADDRESSES.items():
             if self.layout in ("public interface", "vpn"):
                 reachable = self.layout != "vpn"
-                self.network.second_interface(host, f"203.0.113.{number}", reachable=reachable)
+                self.network.second_interface(host, address, reachable=reachable)
         self.apps, self.service = ["shop", "shop", "blog"], None
         if self.layout == "virtual address":  # of a platform on which each host is a container
-            self.network.set_name("seeds.example", "10.96.0.1")
+            self.network.set_name("seeds.example", VIRTUAL_ADDRESS)
             self.apps = ["shop"]
 
     def update_service(self):
@@ -111,7 +93,7 @@ class History:
             if self.service is not None:
                 self.service.end()
             hosts = [host for host in SEED_HOSTS if self.of("shop", [host])]
-            self.service = self.network.virtual_address("10.96.0.1", *hosts) if hosts else None
+            self.service = self.network.virtual_address(VIRTUAL_ADDRESS, *hosts) if hosts else None
 
     def note(self, text):
         self.story.append(f"{trio.current_time():7.2f} {text}")
@@ -130,6 +112,7 @@ class History:
         options["store"] = f"{app}.db" if self.has_store else None
         workers = self.site.launch(host, number, cluster=app, **options)
         self.note(f"  start {workers}")
+        self.excuses.workers.update({worker.name: worker for worker in workers})
         self.update_service()
         self.excuse_empty_seeds()
         self.excuse_foreign_store(app, host)
@@ -158,7 +141,7 @@ class History:
         self.note(f"  {'kill' if is_crash else 'stop'} {workers}")
         for each in workers:
             if not {*self.holders(each.cluster, each.host)} - {*workers}:
-                self.excuses[each.name].add("the shared keys")
+                self.excuses.allow(each, Excuse.LAST_HOLDER, "the shared keys")
             if is_crash:
                 self.crashed[each.member.local.address].add(each.cluster)
         await self.site.stop(workers, is_crash=is_crash)
@@ -168,7 +151,7 @@ class History:
     def excuse_empty_seeds(self):
         for each in self.site.workers:
             if not all(self.of(each.cluster, [host]) for host in SEED_HOSTS):
-                self.excuses[each.name].update(NO_SEED)
+                self.excuses.allow(each, Excuse.EMPTY_SEED, *NO_SEED)
 
     def note_foreign_stores(self):
         """Record the unused stores of each application that runs, but has lost its flag."""
@@ -183,7 +166,7 @@ class History:
         if (app, host) in self.foreign_stores:
             self.foreign_stores.remove((app, host))
             for worker in self.of(app):
-                self.excuses[worker.name].add("was not written in the cluster")
+                self.excuses.allow(worker, Excuse.FOREIGN_STORE, "was not written in the cluster")
 
     def excuse_first_workers(self, workers, app, host):
         """Let a host's first workers report that a process without beacons was a stranger."""
@@ -191,7 +174,8 @@ class History:
         are_first = self.of(app, [host]) == workers
         if are_first and not all(each.has_beacons for each in neighbours):
             for worker in workers:
-                self.excuses[worker.name].add("found no other member of this cluster on this host")
+                words = "found no other member of this cluster on this host"
+                self.excuses.allow(worker, Excuse.HOST_HIT, words)
 
     def excuse_reused_ports(self):
         """Let a worker on a crashed stranger's port report the survivors that retry it."""
@@ -199,7 +183,7 @@ class History:
             for app in self.crashed[worker.member.local.address] - {worker.cluster}:
                 for survivor in self.of(app):
                     words = f"from {survivor.member.local.address}: it does not belong to"
-                    self.excuses[worker.name].add(words)
+                    self.excuses.allow(worker, Excuse.REUSED_PORT, words)
 
     def excuse_state_wait(self, host):
         """Let the workers of a cut-off host give up on the state, if they felt isolated."""
@@ -207,9 +191,9 @@ class History:
             # A neighbour's response ends the isolation, so the worker asks for missed writes.
             # The peers that it asks may all be out of reach.
             texts = self.site.warnings[worker.name]
-            was_isolated = any("may be isolated" in text for text in texts)
+            was_isolated = any(ISOLATED in text for text in texts)
             if worker.host == host and was_isolated:
-                self.excuses[worker.name].add("no member has delivered the cluster's state")
+                self.excuses.allow(worker, Excuse.HOST_HIT, NO_STATE)
 
     async def clear(self, app, host):
         """Stop an application on a host, as before a new pod or a reboot."""
@@ -253,7 +237,7 @@ class History:
             if self.layout == "virtual address":  # the only seed may lead to a leaving member
                 refusals = {f"refused us (leaving): {old.name} is leaving" for old in leaving}
                 for worker in workers:
-                    self.excuses[worker.name] |= refusals
+                    self.excuses.allow(worker, Excuse.LEAVING_SEED, *refusals)
         await self.become_ready(workers, needs_flag=needs_flag)
 
     async def pause(self, app, host):
@@ -262,6 +246,7 @@ class History:
         for each in self.of(app):
             if each.has_beacons:
                 self.network.pause(each.name).end_after(seconds)
+                self.fault.hosts.add(each.host)
         await self.become_ready(self.launch(app, host), needs_flag=needs_flag)
         await trio.sleep(seconds)
 
@@ -271,6 +256,7 @@ class History:
             for each in self.site.workers:
                 if each.cluster != app and each.has_beacons:
                     pauses.enter_context(self.network.pause(each.name))
+                    self.fault.hosts.add(each.host)
             workers = self.launch(app, host)
             await self.become_ready(workers, needs_flag=needs_flag)
         seconds = max(each.ready_after for each in workers)
@@ -337,6 +323,7 @@ class History:
             others = [each for each in self.of(app) if each not in wrong]
             await self.stop(others)
             await trio.sleep(self.rng.uniform(1.0, 15.0))
+            self.fault.hosts.add(good[0].host)  # its new workers find only those with the wrong key
             await self.become_ready(self.launch(app, good[0].host), needs_flag=False)
             await until(lambda: all(each.trouble == "refused" for each in wrong), 20.0)
         for each in wrong:
@@ -362,6 +349,7 @@ class History:
             key = KEYS[app] if self.has_keys else None
             old = await self.site.start_without_beacons(host, cluster=app, key=key, join=known)
             self.note(f"  start {old} without beacons")
+            self.excuses.workers[old.name] = old
 
     # -- after each scene -----------------------------------------------------------------
 
@@ -371,36 +359,18 @@ class History:
             strangers = {name for name in names if not name.startswith(worker.cluster)}
             check("mixed", not strangers, f"{worker} lists {strangers}")
 
-    def check_warnings(self, since):
-        """Check that a fault explains each warning since the last check, and forget them."""
-        if not all(each.has_beacons for each in self.site.workers):
-            self.fault_ends["no_beacons"] = trio.current_time()
-        scenes = [each for each, end in self.fault_ends.items() if since < end + AFTERMATH_SECONDS]
-        explained = {words for each in scenes for words in EXPLAINS.get(each, ())}
-        if self.layout == "virtual address":
-            # A known limit: a query and its dial can reach two hosts whose workers have different
-            # ports. Twice in a row, that looks just like a firewall that rejects TCP.
-            explained |= {
-                ": refused); check the keys",
-                "refuses this one any more",
-                "cannot join this",
-            }
-        if self.layout == "vpn":
-            # A new member advertises an unreachable address at first, where a handover may dial it.
-            explained.add("before its next runner confirmed")
-            if "late_name" in scenes:
-                # Without a seed's address, it still does so when a peer finds it. The probe and the
-                # state transfer that the peer begins there time out. The manual says to set
-                # `advertise` on such a host.
-                explained |= {"may be isolated", "no member has delivered the cluster's state"}
-        if "wrong_key" in scenes and not self.has_keys:
-            # The worker with a key may take a crashed member's port, which the survivors retry.
-            explained.add("sends unencrypted packets")
+    def check_warnings(self):
+        """Check that each warning since the last check has an excuse, and forget them."""
+        now = trio.current_time()
+        for worker in self.site.workers:
+            if not worker.has_beacons:  # this fault outlasts its scene
+                fault = Fault("no_beacons", worker.cluster, {worker.host}, ended_at=now)
+                self.excuses.faults.append(fault)
         self.excuse_reused_ports()
         for name, texts in self.site.warnings.items():
             for text in texts:
-                is_explained = any(words in text for words in explained | self.excuses[name])
-                check("noisy", is_explained, f"{name} has logged: {text}")
+                excuse = self.excuses.judge(name, text)
+                check("noisy", excuse, f"{self.excuses.workers[name]} has logged: {text}")
         self.site.warnings.clear()
 
     def describe_split(self):
@@ -429,25 +399,31 @@ class History:
         if self.has_store:
             self.stored |= {(w.cluster, w.host) for w in self.site.workers if w.has_beacons}
 
+    async def play_scene(self, scene, app, host):
+        self.note(f"{scene} of {app} on {host}")
+        self.fault = Fault(scene, app, {host})
+        await getattr(self, scene)(app, host)
+        await self.settle()
+        self.fault.apps_hit = {name for name in self.apps if self.of(name, self.fault.hosts)}
+        self.fault.ended_at = trio.current_time()
+        self.excuses.faults.append(self.fault)
+
     async def play(self, scenes, steps):
         for host in self.rng.sample(HOSTS, 2):
             await self.start("shop", host)
         await self.start(self.apps[-1], self.rng.choice(HOSTS))
         await self.settle()
-        self.check_warnings(0.0)
+        self.check_warnings()
         for step in range(steps):
-            began = trio.current_time()
+            self.excuses.forget_old_faults(trio.current_time())
             await self.write_flags()
             app, host = self.rng.choice(self.apps), self.rng.choice(HOSTS)
             await self.stop(self.of(app, [host])[WORKERS_MAX - 1 :])
             scene = (
                 scenes[0] if step == 0 and len(scenes) < len(SCENES) else self.rng.choice(scenes)
             )
-            self.note(f"{scene} of {app} on {host}")
-            await getattr(self, scene)(app, host)
-            await self.settle()
-            self.fault_ends[scene] = trio.current_time()
-            self.check_warnings(began)
+            await self.play_scene(scene, app, host)
+            self.check_warnings()
 
 
 def is_misdirected(text):
@@ -456,7 +432,7 @@ def is_misdirected(text):
 
 
 def play(seed, *, scenes=SCENES, layouts=LAYOUTS, steps=6):
-    """Play one history, and raise BrokenPromiseError with its story if it breaks a promise."""
+    """Play and return one history, or raise BrokenPromiseError with its story."""
     network, rng = GossipNetwork(seed), random.Random(seed)
 
     async def main():
@@ -467,26 +443,31 @@ def play(seed, *, scenes=SCENES, layouts=LAYOUTS, steps=6):
             except BrokenPromiseError as error:
                 error.add_note("\n".join(history.story))
                 return error
-        return None
+        return history
 
-    if (error := network.run(main)) is not None:
-        raise error
-    return network
+    outcome = network.run(main)
+    if isinstance(outcome, BrokenPromiseError):
+        raise outcome
+    return outcome
 
 
 def main(first, count):
     logging.getLogger().addHandler(logging.NullHandler())
     outcomes = Counter()
+    excused = Counter()
     for seed in range(first, first + count):
         try:
-            play(seed)
+            history = play(seed)
         except BrokenPromiseError as error:
             outcomes[error.promise] += 1
             last = [line for line in error.__notes__[0].splitlines() if " of " in line][-1:]
             print(f"seed {seed}: {error}", *last, flush=True)
         else:
             outcomes["kept"] += 1
+            excused.update(history.excuses.counts)
     print(dict(outcomes))
+    for excuse in Excuse:
+        print(f"{excused[excuse]:6} warnings excused, since {excuse.value}")
 
 
 if __name__ == "__main__":
