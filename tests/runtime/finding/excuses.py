@@ -1,7 +1,7 @@
 """The warnings that a history of start-up accepts, each for a reason in :class:`Excuse`.
 
 A fault explains warnings on the hosts that it has hit. On any other host, it explains only warnings
-about those hosts.
+about those hosts, or about what their workers have done.
 """
 
 import math
@@ -17,6 +17,7 @@ SEED_HOSTS = HOSTS[:2]
 SECOND_ADDRESSES = {host: f"203.0.113.{number}" for number, host in enumerate(HOSTS)}
 VIRTUAL_ADDRESS = "10.96.0.1"
 
+DECLARED_FAILED = "declared this member failed"
 ISOLATED = "may be isolated"
 NO_STATE = "no member has delivered the cluster's state"
 NO_SEED = (
@@ -25,7 +26,7 @@ NO_SEED = (
     "has ever been found at",
     "lists several hosts but not this one",
 )
-NO_NETWORK = (*NO_SEED, "has responded yet", "declared this member failed", ISOLATED)
+NO_NETWORK = (*NO_SEED, "has responded yet", DECLARED_FAILED, ISOLATED)
 REJECTED = (": refused); check the keys", "refuses this one any more", "cannot join this")
 OTHER_KEY = ("not on our keyring", "does not know our key")
 STRANGER = (*OTHER_KEY, "to another one")
@@ -56,6 +57,7 @@ class Excuse(Enum):
     HOST_HIT = "a fault has hit the worker's host"
     NAMES_HIT_HOST = "the warning names a host that a fault has hit, or a worker there"
     PEERS_CUT_OFF = "the peers that the worker has probed may all be on a cut-off host"
+    RELAYED_FAILURE = "a cut-off worker has really declared the worker failed"
     EMPTY_SEED = "a seed host has had no worker of the application"
     LEAVING_SEED = "the only seed has led to a leaving member"
     LAST_HOLDER = "the worker has stopped with the last copy of the shared keys"
@@ -73,12 +75,14 @@ class Fault:
         app: The application that the scene is about.
         hosts: The hosts that it has hit: the scene's own, and any that the scene adds.
         apps_hit: The applications that had workers on those hosts at its end.
+        declared_failed: The names of the workers that the cut-off workers have declared failed.
     """
 
     scene: str
     app: str
     hosts: set[str]
     apps_hit: set[str] = attrs.Factory(set)
+    declared_failed: set[str] = attrs.Factory(set)
     ended_at: float = math.inf
 
 
@@ -143,6 +147,9 @@ class Excuses:
                 return Excuse.NAMES_HIT_HOST
             if ISOLATED in text and worker.cluster in fault.apps_hit:
                 return Excuse.PEERS_CUT_OFF
+            if DECLARED_FAILED in text and worker.name in fault.declared_failed:
+                # A member that has heard of a failure may repeat it under its own name.
+                return Excuse.RELAYED_FAILURE
 
         # The only worker with a key may take a crashed member's port.
         has_only_key = is_hit and fault.scene == "wrong_key" and not self.has_keys

@@ -37,6 +37,7 @@ from tests.runtime.finding.excuses import (
     Fault,
 )
 from tests.runtime.finding.site import HOSTS, KEY, WRONG_KEY, is_whole, open_site, until
+from trio_gossip import MemberState
 from trio_gossip.testing import GossipNetwork
 from trio_gossip_transports import Key
 
@@ -195,6 +196,14 @@ class History:
             if worker.host == host and was_isolated:
                 self.excuses.allow(worker, Excuse.HOST_HIT, NO_STATE)
 
+    def note_declared_failures(self, host):
+        """Record whom the workers of a cut-off host have declared failed."""
+        cut_off = [worker for worker in self.site.workers if worker.host == host]
+        for worker in cut_off:
+            for peer in worker.member.members(all=True):
+                if peer.state is MemberState.FAILED:
+                    self.fault.declared_failed.add(peer.name)
+
     async def clear(self, app, host):
         """Stop an application on a host, as before a new pod or a reboot."""
         await self.stop(self.of(app, [host]))
@@ -267,6 +276,7 @@ class History:
         with self.network.isolate(host):
             await trio.sleep(self.rng.choice([0, 15]))
             await self.become_ready(self.launch(app, host), needs_flag=is_near)
+        self.note_declared_failures(host)
         self.excuse_state_wait(host)
 
     def firewall(self, host):
@@ -297,6 +307,7 @@ class History:
             if self.layout != "virtual address" or host not in SEED_HOSTS:
                 await until(lambda: all(map(is_loud, workers)), 15.0)
                 check("silent", all(map(is_loud, workers)), f"{workers} report nothing")
+        self.note_declared_failures(host)
 
     async def late_name(self, app, host):
         await self.clear(app, host)

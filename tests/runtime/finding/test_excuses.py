@@ -34,7 +34,7 @@ def excuses_after(scene):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("scene", ["start", "partition"])
+@pytest.mark.parametrize("scene", ["start", "closed_firewall"])
 async def test_a_history_catches_a_false_failure_on_a_healthy_host(gossip_network, scene):
     async with open_site(gossip_network) as site:
         history = History(site, random.Random(0), ["addresses"])
@@ -61,6 +61,13 @@ def test_the_two_sides_of_a_partition_may_declare_each_other_failed():
     excuses.judge("shop-10", declared_failed_by("shop-1"))
     excuses.judge("shop-11", declared_failed_by("shop-1"))
     assert excuses.counts == {Excuse.HOST_HIT: 1, Excuse.NAMES_HIT_HOST: 2}
+
+
+def test_a_healthy_host_may_relay_a_failure_that_a_cut_off_worker_has_declared():
+    excuses = excuses_after("partition")
+    excuses.faults[0].declared_failed.add("shop-10")
+    assert excuses.judge("shop-10", declared_failed_by("shop-11")) is Excuse.RELAYED_FAILURE
+    assert excuses.judge("shop-11", declared_failed_by("shop-10")) is None
 
 
 def test_a_fault_excuses_only_its_own_kinds_of_warning():
