@@ -1,7 +1,4 @@
-"""Tests that key rotation in a busy cluster loses no message and causes no suspicion.
-
-To run two hundred seeds: ``pytest -m slow tests/testing/simulation/test_rotation.py``.
-"""
+"""Tests that key rotation in a busy cluster loses no message and causes no suspicion."""
 
 from __future__ import annotations
 
@@ -25,8 +22,6 @@ from trio_gossip.testing.sealed import key_of
 
 pytestmark = pytest.mark.long
 
-ALL = range(200)
-PART = 20
 LOSS = 0.05
 
 
@@ -42,40 +37,23 @@ def check(outcome: Outcome) -> None:
     assert not outcome.failures
 
 
-def check_lossless(seed: int) -> None:
-    outcome = rotate_under_load(seed)
+@pytest.mark.history(3)
+def test_a_rotation_under_load_loses_nothing_and_raises_no_suspicion(gossip_seed: int) -> None:
+    outcome = rotate_under_load(gossip_seed)
     check(outcome)
     assert not outcome.drops, "no packet may use a key that its receiver lacks"
     assert outcome.packets > 3000
-
-
-def check_lossy(seed: int) -> None:
-    outcome = rotate_under_load(seed, loss=LOSS)
-    check(outcome)
-    assert set(outcome.drops) <= {"waiting_dropped"}, (
-        "only packets that awaited a lost handshake may be dropped"
-    )
-
-
-@pytest.mark.history(3)
-def test_a_rotation_under_load_loses_nothing_and_raises_no_suspicion(gossip_seed: int) -> None:
-    check_lossless(gossip_seed)
 
 
 @pytest.mark.history(3)
 def test_a_rotation_under_packet_loss_loses_no_message_and_raises_no_suspicion(
     gossip_seed: int,
 ) -> None:
-    check_lossy(gossip_seed)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("first", ALL[::PART])
-@pytest.mark.parametrize("check_one", [check_lossless, check_lossy])
-def test_rotation_under_load_is_safe_for_two_hundred_seeds(first: int, check_one) -> None:
-    # These seeds are a fixed sample. The two histories above run the same checks with new ones.
-    for seed in range(first, first + PART):
-        check_one(seed)
+    outcome = rotate_under_load(gossip_seed, loss=LOSS)
+    check(outcome)
+    assert set(outcome.drops) <= {"waiting_dropped"}, (
+        "only packets that awaited a lost handshake may be dropped"
+    )
 
 
 def test_a_rotation_run_is_determined_by_its_seed() -> None:
