@@ -1,6 +1,7 @@
 """Mutation testing: find a test that detects each mutant.
 
-``make mutants`` runs this module, and ``noticed.json`` records the test for each mutant.
+``make mutants`` runs this module, and ``noticed.json`` records the test for each mutant. It fails
+if no test detects a mutant, or if a mutant crashes in its own code.
 
 pytest collects the protocol tests once. For each mutant the process applies it and forks, and the
 child runs tests until one fails. It starts with the test that detected the mutant last
@@ -16,6 +17,7 @@ import os
 import re
 import subprocess
 import sys
+import tempfile
 from collections import Counter
 from contextlib import nullcontext
 from pathlib import Path
@@ -38,6 +40,8 @@ QUICK = " and ".join(f"not {mark}" for mark in NOT_QUICK)
 """The marker expression of ``make test``."""
 SECONDS = 100
 """CPU time per test. A test that needs more is assumed to hang because of the mutant."""
+RESULT = "mutant tried: "
+"""The start of each line in which a worker reports on a mutant."""
 
 
 class Noticing:
@@ -54,10 +58,21 @@ class Noticing:
             if mutant.name in self.names:
                 items = alike.ordered(mutant)
                 items.sort(key=lambda item: item.nodeid != known.get(mutant.name))
-                with mutant.applied():
-                    failed = first_failing(items, lambda _: nullcontext(SECONDS))
-                print(f"\n{mutant.name}\t{failed.nodeid if failed else ''}", flush=True)
+                test, crash = try_mutant(mutant, items)
+                print(f"\n{RESULT}{json.dumps([mutant.name, test, crash])}", flush=True)
         return True
+
+
+def try_mutant(mutant, items):
+    """Return the id of the first test that fails, and the mutant's first crash; "" for none."""
+    # The tests run in a fork, which is killed if it hangs, so each crash goes to a file at once.
+    with tempfile.TemporaryFile("w+") as crashes, mutant.applied() as patch:
+        patch.on_crash = lambda error: print(repr(error), file=crashes, flush=True)
+        failed = first_failing(items, lambda _: nullcontext(SECONDS))
+        crashes.seek(0)
+        crash = crashes.readline().strip()
+    test = failed.nodeid if failed else ""
+    return test, crash
 
 
 class Likeness:
@@ -90,7 +105,7 @@ def pytest_configure(config):
         config.pluginmanager.register(Noticing(os.environ["MUTANTS"].split()))
 
 
-def main() -> None:
+def main() -> int:
     parser = argparse.ArgumentParser(description="Which planted bugs do the tests notice?")
     parser.add_argument("names", nargs="*", help="bugs to try (default: all)")
     parser.add_argument("--jobs", type=int, default=2)
@@ -111,21 +126,42 @@ def main() -> None:
         )
         for number in range(options.jobs)
     ]
-    found = {}
+    return report(names, read_results(workers))
+
+
+def read_results(workers):
+    """Yield the name, the failed test and the crash of each mutant that the workers try."""
     for worker in workers:
-        assert worker.stdout is not None
-        for line in worker.stdout:
-            name, tab, test = line.rstrip("\n").partition("\t")
-            if tab:
-                found[name] = test
-                print(f"{name}: {test or 'NOT NOTICED'}", flush=True)
+        other_lines = []
+        with worker:
+            for line in worker.stdout:
+                if line.startswith(RESULT):
+                    yield json.loads(line.removeprefix(RESULT))
+                else:
+                    other_lines.append(line)
+        if worker.returncode:  # such as after a mutant that cannot be applied
+            print("".join(other_lines).strip())
+
+
+def report(names, results) -> int:
+    """Print and record the results. Return 1 unless all of these mutants are noticed."""
+    found = {}
+    for name, test, crash in results:
+        if crash:
+            found[name] = ""
+            print(f"{name}: CRASHES IN ITS OWN CODE: {crash}", flush=True)
+        else:
+            found[name] = test
+            print(f"{name}: {test or 'NOT NOTICED'}", flush=True)
     missed = sorted(set(names) - {name for name, test in found.items() if test})
     print(f"{len(names) - len(missed)} of {len(names)} planted bugs are noticed")
     known = json.loads(NOTICED.read_text()) if NOTICED.exists() else {}
     known |= found
+    every = {mutant.name for mutant in CATALOGUE}
     kept = {name: known[name] for name in sorted(known) if known[name] and name in every}
     NOTICED.write_text(json.dumps(kept, indent=1) + "\n")
+    return 1 if missed else 0
 
 
 if __name__ == "__main__":
-    main()
+    sys.exit(main())

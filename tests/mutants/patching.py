@@ -13,6 +13,8 @@ from collections.abc import Callable
 from types import ModuleType
 from typing import Any
 
+from tests.mutants.crashes import is_own_crash
+
 _ABSENT = object()
 
 
@@ -26,11 +28,14 @@ class Patch:
     Attributes:
         calls: The number of calls to the wrapped functions.
         changed: An (owner, name or key) pair for each replacement.
+        on_crash: Called with the error when a replacement crashes in its own code. It runs before
+            the library, the simulator or a test can catch that error.
     """
 
     def __init__(self) -> None:
         self.calls = 0
         self.changed: list[tuple[object, object]] = []
+        self.on_crash: Callable[[Exception], None] = lambda error: None
         self._undo: list[Callable[[], None]] = []
 
     def wrap(self, owner: type | ModuleType, name: str, wrapper: Callable[..., Any]) -> None:
@@ -49,6 +54,7 @@ class Patch:
             raise PatchError(f"{_of(owner)}.{name} is no function")
         _must_match(f"{_of(owner)}.{name}", original, wrapper)
 
+        @self._watch
         @functools.wraps(original)
         def counted(*args: Any, **kwargs: Any) -> Any:
             self.calls += 1
@@ -88,12 +94,26 @@ class Patch:
         before = table[key]
         self._undo.append(lambda: table.__setitem__(key, before))
         self.changed.append((table, key))
-        table[key] = value
+        table[key] = self._watch(value) if inspect.isfunction(value) else value
 
     def undo(self) -> None:
         """Revert all changes in reverse order."""
         while self._undo:
             self._undo.pop()()
+
+    def _watch(self, replacement: Callable[..., Any]) -> Callable[..., Any]:
+        """Return a function that calls ``replacement``, and reports its crashes."""
+
+        @functools.wraps(replacement)
+        def watched(*args: Any, **kwargs: Any) -> Any:
+            try:
+                return replacement(*args, **kwargs)
+            except Exception as error:
+                if is_own_crash(error):
+                    self.on_crash(error)
+                raise
+
+        return watched
 
     @staticmethod
     def _raw(owner: type | ModuleType, name: str) -> Any:
