@@ -15,7 +15,8 @@ Other = TypeVar("Other")
 
 def plain_text(text: Other) -> Other | str:
     """Return the value of an enum of text as a plain ``str``, and anything else unchanged."""
-    if isinstance(text, Enum) and isinstance(text, str):
+    is_enum = isinstance(text, Enum)
+    if is_enum and isinstance(text, str):
         return str.__str__(text)
     return text
 
