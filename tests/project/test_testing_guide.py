@@ -49,7 +49,10 @@ from trio_gossip import start_member
 
 def wait_for_both(step):
     Path(f"{step}-{os.getpid()}").touch()
+    gives_up_at = time.monotonic() + 120
     while len(list(Path().glob(f"{step}-*"))) < 2:
+        if time.monotonic() > gives_up_at:
+            raise TimeoutError(f"the other worker has not {step}")
         time.sleep(0.05)
 
 
