@@ -15,6 +15,8 @@ is that of all processes, including the Redis server, for values of 100 bytes.
 trio-gossip encrypts its traffic, and Redis does not. The contenders take turns
 as in bench_everyday.py. The script fails if a write does not arrive.
 
+Every worker handles every write, so lower --rate when you raise --workers.
+
 The loss shape needs root, ip and nft, and is left out otherwise. It moves the
 whole run into a new network namespace, so that no other traffic is dropped.
 
@@ -57,12 +59,13 @@ class Workers(Contender):
     def request_all(self, do):
         return self._request_each(do, [{}] * len(self._workers))
 
-    def play(self, do, prefix, count, seed, **values):
-        """Spread ``count`` writes of distinct keys over the workers, and return their results."""
+    def play(self, do, prefix, options, seed, **values):
+        """Spread a round's writes of distinct keys over the workers, and return their results."""
+        seconds = options.writes / options.rate
         rng = random.Random(seed)
         sends = [[] for _ in self._workers]
-        for number in range(count):
-            rng.choice(sends).append((rng.uniform(0, count / RATE), f"{prefix}{seed}/{number}"))
+        for number in range(options.writes):
+            rng.choice(sends).append((rng.uniform(0, seconds), f"{prefix}{seed}/{number}"))
         values["start"] = time.monotonic() + 0.05
         return self._request_each(do, [{"sends": sorted(each), **values} for each in sends])
 
@@ -98,7 +101,7 @@ class Workers(Contender):
 
 def cpu(title, reads, target, options, contenders):
     def play(contender, number):
-        contender.play("serve", f"{reads}/", options.writes, number, reads=reads)
+        contender.play("serve", f"{reads}/", options, number, reads=reads)
         return options.writes, []
 
     compare(title, options, contenders, play, {title: target})
@@ -107,11 +110,11 @@ def cpu(title, reads, target, options, contenders):
 def delay(title, target, options, contenders):
     p99s = defaultdict(list)
     count = options.writes
-    values = {"seconds": count / RATE, "size": 800, "expected": count}
+    values = {"seconds": count / options.rate, "size": 800, "expected": count}
     for number in range(options.rounds + 1):
         for label in reversed(contenders) if number % 2 else contenders:
             contenders[label].request_all("watch")
-            seen = contenders[label].play("time_writes", f"w/{target}/", count, number, **values)
+            seen = contenders[label].play("time_writes", f"w/{target}/", options, number, **values)
             if any(len(each) != count for each in seen):
                 raise SystemExit(f"{title}: a write of {label} has not reached all workers")
             last = [max(delays) for delays in zip(*seen, strict=True)]
@@ -176,10 +179,11 @@ def main():
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--only", nargs="+", choices=SHAPES, default=SHAPES, help="shapes to run")
-    parser.add_argument("--short", action="store_true", help="run three rounds of 1.5 seconds")
+    parser.add_argument("--short", action="store_true", help="run three rounds of 300 writes")
     parser.add_argument("--quick", action="store_true", help="run one tiny round with two workers")
     parser.add_argument("--keys", type=int, help="number of keys in the full shape")
     parser.add_argument("--workers", type=int, help="number of workers")
+    parser.add_argument("--rate", type=int, default=RATE, help="writes a second, of all workers")
     parser.add_argument("--rounds", type=int, help="number of rounds, or of new workers")
     parser.add_argument("--without-redis", action="store_true", help="measure only trio-gossip")
     parser.set_defaults(loops=["asyncio"])  # for open_contenders
@@ -189,7 +193,7 @@ def main():
         sizes |= {"rounds": 3, "writes": 300, "settle": 2}
     if options.quick:
         sizes = {"workers": 2, "rounds": 1, "writes": 20, "keys": 500, "settle": 0.5}
-    for name in ("keys", "workers", "rounds"):
+    for name in ("keys", "workers", "rounds", "rate"):
         if (given := getattr(options, name)) is not None:
             sizes[name] = given
     vars(options).update(sizes, source=[("trio-gossip", harness.ROOT)])
