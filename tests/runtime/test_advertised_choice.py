@@ -118,6 +118,7 @@ async def test_the_detected_address_is_preferred_and_then_its_family(stage, answ
     ("first", "answer", "chosen"),
     [
         pytest.param(FIRST, [FIRST, ROUTED], ROUTED, id="a predecessor's record stays"),
+        pytest.param(FIRST, [FIRST, BRIDGE], BRIDGE, id="beside an address without the route"),
         pytest.param(BRIDGE, [BRIDGE, ROUTED], ROUTED, id="the route to the peers wins"),
         pytest.param(ROUTED, [BRIDGE, ROUTED], ROUTED, id="and is kept"),
         pytest.param(ROUTED, [FIRST, OWN_IPV6], OWN_IPV6, id="another own address will do"),
@@ -132,6 +133,26 @@ async def test_a_member_settles_on_the_best_address_of_its_name(stage, first, an
     await stage.start(first)
     assert await stage.run_round(*answer) == chosen
     assert await stage.run_round(*reversed(answer)) == chosen
+
+
+@pytest.mark.parametrize(
+    ("first", "was_failed", "answer", "chosen"),
+    [
+        pytest.param(BRIDGE, False, [BRIDGE, ROUTED], BRIDGE, id="a firewall"),
+        pytest.param(BRIDGE, True, [BRIDGE, ROUTED], ROUTED, id="it has never worked"),
+        pytest.param(BRIDGE, False, [ROUTED], ROUTED, id="the name has dropped it"),
+        pytest.param(FIRST, False, [FIRST, ROUTED], ROUTED, id="it is foreign"),
+    ],
+)
+async def test_a_member_keeps_a_listed_own_address_that_has_worked(
+    stage, first, was_failed, answer, chosen
+):
+    stage.engine.reached = Reached.YES
+    stage.is_declared_failed = was_failed
+    await stage.start(first)
+    await stage.run_round(first)
+    stage.engine.reached = Reached.NO
+    assert await stage.run_round(*answer) == chosen
 
 
 @pytest.mark.parametrize("has_locator", [True, False])

@@ -59,6 +59,8 @@ class AdvertisedName:
         """The number of consecutive checks at which this member has counted as failed."""
         self._has_had_own_address = False
         """Whether the name has ever led to this host, which shows that it is not behind NAT."""
+        self._reached_at: Address | None = None
+        """The latest address at which the others have reached this member."""
 
     async def run(self) -> None:
         """Follow the name until cancelled."""
@@ -69,6 +71,8 @@ class AdvertisedName:
             for _ in range(_CHECKS_PER_LOOKUP):
                 await trio.sleep(_CHECK_SECONDS)
                 self._failed_checks = self._failed_checks + 1 if self._counts_as_failed else 0
+                if self._driver.engine.reached is Reached.YES and not self._counts_as_failed:
+                    self._reached_at = self._driver.engine.local.address
             if not self._needs_address():
                 continue
             addresses = await self._look_up()
@@ -137,17 +141,23 @@ class AdvertisedName:
 
     def _follow(self, addresses: list[Address]) -> None:
         """Move to a better address of the name, or warn if it may be that of a successor."""
+        current = self._driver.engine.local.address
+        own = [address for address in addresses if self._is_own(address)]
+        if current in own and current == self._reached_at:
+            return  # this address has worked, and the host's others may never do so
+
         # A name can also list a predecessor's address, or an interface that no peer reaches.
         routed_host = self._host_towards_peers()
         routed = [address for address in addresses if address.host == routed_host]
-        candidates = routed or addresses
-        current = self._driver.engine.local.address
+        # Behind NAT, an own IPv6 address is no reason to leave the public IPv4 one.
+        own_of_family = [address for address in own if _is_ipv6(address) == _is_ipv6(current)]
+        candidates = routed or own_of_family or addresses
         if current in candidates:  # the trouble has another cause, such as a firewall
             return
 
         text = f"advertise {self._name}: others cannot reach this member at {current}"
         if self._has_had_own_address:
-            candidates = [address for address in candidates if self._is_own(address)]
+            candidates = [address for address in candidates if address in own]
         if not candidates:
             text += (
                 f", and it does not listen on the name's new address {addresses[0]}; stop this"
