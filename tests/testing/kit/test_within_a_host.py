@@ -43,6 +43,15 @@ async def test_a_host_that_is_added_to_a_slow_network_is_spared_too(autojump_clo
         assert await a.ask("a", "echo", b"x", timeout=0.1) == b"x"
 
 
+async def test_a_call_to_itself_takes_no_time_on_a_network_without_latency(autojump_clock):
+    network = GossipNetwork(latency=0)
+    async with network.cluster("a") as a:
+        a.answers("echo")(echo)
+        began = network.now
+        await a.ask("a", "echo")
+        assert network.now == began
+
+
 async def test_a_further_port_keeps_the_latency_of_a_shared_host(gossip_network):
     async with (
         gossip_network.programs(worker, "a", host="10.0.0.1"),
