@@ -1,6 +1,7 @@
 """Revoke the token whose id is the argument, and fail if no server has confirmed that."""
 
 import asyncio
+import os
 import sys
 from contextlib import suppress
 
@@ -23,9 +24,11 @@ async def wait_ready(cluster):
 
 
 async def main(token_id):
+    for variable in ("TRIO_GOSSIP_TAG", "TRIO_GOSSIP_META"):  # these describe a server
+        os.environ.pop(variable, None)
     async with (
         asyncio.timeout(30),
-        # The empty meta overrules TRIO_GOSSIP_META, which excludes tags.
+        # The empty meta overrules that of a configuration file, which excludes tags.
         open_member(cluster="shop", tags=SCRIPT_TAGS, meta=b"", env=True) as cluster,
     ):
         await wait_ready(cluster)

@@ -296,7 +296,9 @@ def test_scripts_that_reach_only_each_other_fail(monkeypatch):
 @pytest.mark.long
 @pytest.mark.sockets
 @pytest.mark.parametrize("variable", ["TRIO_GOSSIP_META", "TRIO_GOSSIP_TAG"])
-def test_the_script_runs_with_the_metadata_of_a_server_in_its_environment(monkeypatch, variable):
+def test_the_script_runs_with_the_metadata_of_a_server_in_its_environment(
+    monkeypatch, caplog, variable
+):
     with start_member("web", "127.0.0.1:0", cluster="shop") as web:
         monkeypatch.setenv("TRIO_GOSSIP_BIND", "127.0.0.1:0")
         monkeypatch.setenv("TRIO_GOSSIP_JOIN", str(web.local.address))
@@ -304,6 +306,7 @@ def test_the_script_runs_with_the_metadata_of_a_server_in_its_environment(monkey
         monkeypatch.setattr(recipes, "revocation_timeout", lambda _: 30)  # for a busy machine
         asyncio.run(revoke_token.main("stolen"))
         assert recipes.is_revoked(web, "stolen")
+    assert "is ignored" not in caplog.text
 
 
 async def race(members, redeem, code):
