@@ -248,6 +248,14 @@ async def test_the_advised_texts_keep_what_a_store_holds(gossip_network, caplog)
     assert runs == ["migrated"]
 
 
+async def test_a_member_that_does_not_save_a_replica_warns_for_those_that_do(
+    gossip_network, caplog
+):
+    async with gossip_network.cluster("a") as a:
+        await a.replicate(mixed_enum("words"), snapshot=bytes, merge=set().update)
+    assert "if any member saves it, stop all members, and then pass the text 'words'" in caplog.text
+
+
 async def test_memberlists_protocol_names_no_job_by_a_label(gossip_network, caplog):
     async with gossip_network.cluster("a", wire="memberlist") as a:
         a.add_singleton(mixed_enum("billing"), anyio.sleep_forever)
@@ -350,10 +358,16 @@ async def count_admitted(a, b, limit):
     [
         pytest.param(count_admitted, math.inf, 3, id="limit=inf"),
         pytest.param(count_admitted, 2.0, 2, id="limit=2.0"),
-        pytest.param(count_admitted, 1.5, 2, id="limit=1.5"),
+        pytest.param(count_admitted, 1.5, 3, id="limit=1.5"),
         pytest.param(lambda a, b, n: len(a.owners("key", n)), 2.0, 2, id="count=2.0"),
         pytest.param(lambda a, b, n: runs_of_job(a, majority_of=n), 2.0, ["run"], id="majority_of"),
     ],
 )
 def test_a_float_works_as_a_count(play, row, number, expected):
     assert play(row, number) == expected
+
+
+@pytest.mark.parametrize(("limit", "is_warned"), [(1.5, True), (2.0, False), (math.inf, False)])
+def test_only_a_fractional_limit_gets_a_warning(play, caplog, limit, is_warned):
+    play(count_admitted, limit)
+    assert ("has no effect: pass a whole number" in caplog.text) == is_warned

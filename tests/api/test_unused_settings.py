@@ -72,7 +72,7 @@ def test_floor_stalled_is_reported_where_a_pause_looks_like_an_outage(switch):
     (text,) = describe_unused(Config.lan(name="a", floor_stalled=60, **{switch: False}))
     assert text == (
         f"floor_stalled=60 has no effect on failure detection with {switch}=False:"
-        " set both floor_silent and floor_stalled instead"
+        " set both floor_silent and floor_stalled to that value instead"
     )
 
 

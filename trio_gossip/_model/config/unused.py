@@ -74,7 +74,7 @@ def describe_unused(config: Config) -> list[str]:
     # Only the kernel's response to a stream ping tells a pause from an outage. Equal floors need
     # no such distinction, and a program that raises floor_silent has to raise floor_stalled too.
     if is_evidence and config.floor_stalled > config.floor_silent:
-        ignored_floor = {"floor_stalled": "both floor_silent and floor_stalled"}
+        ignored_floor = {"floor_stalled": "both floor_silent and floor_stalled to that value"}
         modes += [
             (f"failure detection with {switch}=False", ignored_floor)
             for switch in ("stream_pings", "kernel_evidence")
