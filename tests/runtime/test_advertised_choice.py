@@ -151,8 +151,34 @@ async def test_a_member_keeps_a_listed_own_address_that_has_worked(
     stage.is_declared_failed = was_failed
     await stage.start(first)
     await stage.run_round(first)
+    await stage.run_round(first)
     stage.engine.reached = Reached.NO
     assert await stage.run_round(*answer) == chosen
+
+
+@pytest.mark.parametrize(
+    ("verdicts", "chosen"),
+    [
+        ([Reached.STREAMS, Reached.STREAMS], BRIDGE),
+        ([Reached.YES, Reached.UNKNOWN, Reached.YES], ROUTED),
+    ],
+)
+async def test_only_lasting_traffic_shows_that_an_address_works(stage, verdicts, chosen):
+    await stage.start(BRIDGE)
+    for verdict in verdicts:
+        stage.engine.reached = verdict
+        await stage.run_round(BRIDGE)
+    stage.engine.reached = Reached.NO
+    assert await stage.run_round(BRIDGE, ROUTED) == chosen
+
+
+async def test_traffic_to_the_previous_address_does_not_count_for_the_next(stage):
+    stage.engine.reached = Reached.YES
+    await stage.start(ROUTED, is_resolved=False)
+    assert await stage.run_round(BRIDGE) == BRIDGE
+    await stage.run_round(BRIDGE)
+    stage.engine.reached = Reached.NO
+    assert await stage.run_round(BRIDGE, ROUTED) == ROUTED
 
 
 @pytest.mark.parametrize("has_locator", [True, False])

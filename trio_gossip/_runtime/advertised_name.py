@@ -43,6 +43,16 @@ _FAILED_CHECKS: Final = 4
 partition it does so too, but only until the others have received its refutation.
 """
 
+_REACHED_CHECKS: Final = 4
+"""Number of consecutive checks at which the member must be reached, and not count as failed, to
+show that its address works. The others need time to find out that it does not.
+"""
+
+_DOUBT_SECONDS: Final = 100.0
+"""Seconds after a declared failure in which ``reached`` does not show that the address works. The
+declarations also cease if a firewall blocks them, and ``reached`` can take this long to notice.
+"""
+
 _TWO_RUNNERS: Final = (
     "that is normal behind NAT, but if its successor is there, stop this process,"
     " or both can run the same job"
@@ -59,8 +69,10 @@ class AdvertisedName:
         """The number of consecutive checks at which this member has counted as failed."""
         self._has_had_own_address = False
         """Whether the name has ever led to this host, which shows that it is not behind NAT."""
-        self._reached_at: Address | None = None
-        """The latest address at which the others have reached this member."""
+        self._reached_checks = 0
+        """The number of consecutive checks at which it has counted as reached."""
+        self._proven_address: Address | None = None
+        """The latest address that has been shown to work."""
 
     async def run(self) -> None:
         """Follow the name until cancelled."""
@@ -70,9 +82,7 @@ class AdvertisedName:
                 self._has_had_own_address = True
             for _ in range(_CHECKS_PER_LOOKUP):
                 await trio.sleep(_CHECK_SECONDS)
-                self._failed_checks = self._failed_checks + 1 if self._counts_as_failed else 0
-                if self._driver.engine.reached is Reached.YES and not self._counts_as_failed:
-                    self._reached_at = self._driver.engine.local.address
+                self._check()
             if not self._needs_address():
                 continue
             addresses = await self._look_up()
@@ -84,6 +94,18 @@ class AdvertisedName:
                 else:
                     self._follow(addresses)
 
+    def _check(self) -> None:
+        """Collect the evidence for and against the current address."""
+        self._failed_checks = self._failed_checks + 1 if self._counts_as_failed else 0
+        self._reached_checks = self._reached_checks + 1 if self._counts_as_reached else 0
+        if self._reached_checks >= _REACHED_CHECKS:
+            self._proven_address = self._driver.engine.local.address
+
+    def _advertise(self, address: Address) -> None:
+        self._driver.advertise(address)
+        self._failed_checks = 0
+        self._reached_checks = 0
+
     @property
     def _is_unresolved(self) -> bool:
         return self._driver.config.advertise is None
@@ -91,6 +113,12 @@ class AdvertisedName:
     @property
     def _counts_as_failed(self) -> bool:
         return trio.current_time() - self._driver.declared_failed_at <= _CHECK_SECONDS
+
+    @property
+    def _counts_as_reached(self) -> bool:
+        has_traffic = self._driver.engine.reached not in (Reached.NO, Reached.UNKNOWN)
+        since_failure = trio.current_time() - self._driver.declared_failed_at
+        return has_traffic and since_failure > _DOUBT_SECONDS
 
     def _needs_address(self) -> bool:
         # Isolation is no evidence against the address: the others may be cut off, or gone.
@@ -134,7 +162,7 @@ class AdvertisedName:
 
     def _take_first_answer(self, address: Address) -> None:
         was_own = self._is_own(self._driver.engine.local.address)
-        self._driver.advertise(address)
+        self._advertise(address)
         if was_own and not self._is_own(address):
             text = f"advertise {self._name}: this member now advertises {address}; {_TWO_RUNNERS}"
             self._driver.remark(Remark(f"advertised {address}", text))
@@ -143,7 +171,7 @@ class AdvertisedName:
         """Move to a better address of the name, or warn if it may be that of a successor."""
         current = self._driver.engine.local.address
         own = [address for address in addresses if self._is_own(address)]
-        if current in own and current == self._reached_at:
+        if current in own and current == self._proven_address:
             return  # this address has worked, and the host's others may never do so
 
         # A name can also list a predecessor's address, or an interface that no peer reaches.
@@ -167,8 +195,7 @@ class AdvertisedName:
             return
 
         address = self._choose(candidates)
-        self._driver.advertise(address)
-        self._failed_checks = 0
+        self._advertise(address)
         text += f", so it now advertises {address}"
         if not self._is_own(address):
             text += f"; {_TWO_RUNNERS}"
