@@ -259,8 +259,9 @@ class RevivalCheck:
                 self._drop(name)
                 context.counters.increment("return_unanswered")
                 if name in self._short_lived and entry is not None:
-                    text = f"{name} calls others and does not answer at {probe.address}"
-                    context.outbox.remark("deaf", f"{text}, so that it stays failed")
+                    # The report may also be old news from the other side of a partition.
+                    text = f"{name} is reported alive, but does not answer at {probe.address}"
+                    context.outbox.remark("deaf", f"{text}, so it stays failed")
             else:
                 self._send(name, probe)
         if self._pending:
