@@ -23,6 +23,7 @@ import trio
 from trio_gossip import Config, open_cluster
 from trio_gossip.services._expiring.backlog import OVERLOAD_SECONDS
 from trio_gossip.services._expiring.channels import QUEUED_BYTES_MAX
+from trio_gossip.services._expiring.intake import COMPARE_SECONDS
 from trio_gossip.testing import GossipNetwork
 from trio_gossip.transport import TransportWrapper
 
@@ -222,6 +223,8 @@ class History:
             value_seconds = self.load.size / LINK_RATE
             await trio.sleep(OVERLOAD_SECONDS + 15 + 2 * value_seconds)
             self.forbid("silent", not is_overloaded(self.writer))
+            # The warning follows at the next routine check, and a scene may end the overload.
+            await trio.sleep(COMPARE_SECONDS)
             for scene in scenes:
                 self.note(scene.__name__)
                 await scene()

@@ -47,6 +47,14 @@ RECORDS = st.builds(
 )
 
 
+def with_true_start(record):
+    """Return a record as members write it: a run has one start, which precedes its success."""
+    serial = record.start.serial
+    if record.result.outcome is RunOutcome.SUCCEEDED:
+        serial = max(serial, record.result.serial)
+    return record._replace(start=Start(serial, at=4 - serial))  # the clock goes back
+
+
 @pytest.mark.long
 @settings(max_examples=200)
 @given(st.lists(RECORDS, min_size=3, max_size=3), st.randoms())
@@ -55,7 +63,11 @@ def test_copies_merge_to_the_same_record_in_any_order_and_survive_encoding(copie
     # member that has that mark sends it again, so the copies are compared once all know as much.
     forgotten = JobRecord(forgotten=max(each.forgotten for each in copies))
     merged = reduce(merge, copies, forgotten)
-    assert reduce(merge, rng.sample(copies * 2, 6), forgotten) == merged
+    shuffled = rng.sample(copies * 2, 6)
+    assert reduce(merge, shuffled, forgotten)._replace(success=merged.success) == merged
+    # The last success is derived from a start and a result, so those two must belong together.
+    expected = reduce(merge, map(with_true_start, copies), forgotten)
+    assert reduce(merge, map(with_true_start, shuffled), forgotten) == expected
     assert reduce(merge, copies + rng.sample(copies, 3)).mark[:3] == merged.mark[:3]
     assert decode_record_untrusted(encode_record(merged)) == merged
 
