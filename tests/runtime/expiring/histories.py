@@ -347,8 +347,15 @@ class History:
     async def split(self):
         one, other = self.rng.sample(self.workers, 2)
         writes = []
+        is_long = self.rng.random() < 0.3
+        if is_long:
+            # A lone survivor that has not seen a peer crash can take minutes for its verdicts.
+            # That limit is in docs/guides/failure_detection.md.
+            await self.expect(
+                "stuck", "a crash", lambda: len(other.member.members()) <= len(self.workers)
+            )
         with self.network.isolate(one.host):
-            if self.rng.random() < 0.3:
+            if is_long:
                 self.seen.add("long split")
                 await self.expect(
                     "stuck", "a failure", lambda: len(other.member.members()) < len(self.workers)

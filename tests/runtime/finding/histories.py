@@ -179,12 +179,18 @@ class History:
                 self.excuses.allow(worker, Excuse.HOST_HIT, words)
 
     def excuse_reused_ports(self):
-        """Let a worker on a crashed stranger's port report the survivors that retry it."""
+        """Let a worker on a crashed stranger's port and those that retry it report each other."""
         for worker in self.site.workers:
-            for app in self.crashed[worker.member.local.address] - {worker.cluster}:
+            address = worker.member.local.address
+            for app in self.crashed[address] - {worker.cluster}:
                 for survivor in self.of(app):
                     words = f"from {survivor.member.local.address}: it does not belong to"
                     self.excuses.allow(worker, Excuse.REUSED_PORT, words)
+                    if self.has_keys:
+                        self.excuses.allow(worker, Excuse.REUSED_PORT, "not on our keyring")
+                        by_stream = f"{address} does not know our key"
+                        by_packet = f"{address} reports that it does not know our key"
+                        self.excuses.allow(survivor, Excuse.REUSED_PORT, by_stream, by_packet)
 
     def excuse_state_wait(self, host):
         """Let the workers of a cut-off host give up on the state, if they felt isolated."""
