@@ -331,8 +331,12 @@ class History:
         good = [each for each in self.of(app, SEED_HOSTS) if each.has_beacons]
         if not good:
             return
-        for fault in self.firewall(host) if self.rng.random() < 0.3 else ():
-            fault.end_after(6.0)
+        has_firewall = self.rng.random() < 0.3
+        may_lead_home = self.layout == "virtual address" and host in SEED_HOSTS
+        # The two together are a limit: see "When a key is wrong" in docs/operate/encryption.md.
+        if has_firewall and not may_lead_home:
+            for fault in self.firewall(host):
+                fault.end_after(6.0)
         wrong = self.launch(app, host, key=WRONG_KEY)
         await self.opened(wrong)
         are_refused = await until(lambda: all(each.trouble == "refused" for each in wrong), 20.0)
