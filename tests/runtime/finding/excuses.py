@@ -27,7 +27,12 @@ NO_SEED = (
     "lists several hosts but not this one",
 )
 NO_NETWORK = (*NO_SEED, "has responded yet", DECLARED_FAILED, ISOLATED)
-REJECTED = (": refused); check the keys", "refuses this one any more", "cannot join this")
+REJECTED = (
+    ": refused); check the keys",
+    "is leaving); check the keys",
+    "refuses this one any more",
+    "cannot join this",
+)
 OTHER_KEY = ("not on our keyring", "does not know our key")
 STRANGER = (*OTHER_KEY, "to another one")
 EXPLAINS = {
@@ -122,6 +127,12 @@ class Excuses:
             self.counts[excuse] += 1
         return excuse
 
+    def is_from_two_backends(self, text):
+        """Return whether a warning shows the limit under "Seeds" in docs/operate/network.md."""
+        # A query and its dial can reach two hosts whose workers have different ports. With a second
+        # failed dial, that looks just like a firewall that rejects TCP.
+        return self.layout == "virtual address" and contains_any(text, REJECTED)
+
     def _find(self, worker, text):
         for fault in self.faults:
             if excuse := self._find_in_fault(fault, worker, text):
@@ -129,9 +140,7 @@ class Excuses:
         for phrase, excuse in self._allowed[worker.name].items():
             if phrase in text:
                 return excuse
-        if self.layout == "virtual address" and contains_any(text, REJECTED):
-            # A known limit: a query and its dial can reach two hosts whose workers have different
-            # ports. Twice in a row, that looks just like a firewall that rejects TCP.
+        if self.is_from_two_backends(text):
             return Excuse.TWO_BACKENDS
         if self.layout == "vpn" and "before its next runner confirmed" in text:
             # A new member advertises an unreachable address at first, where a handover may dial it.

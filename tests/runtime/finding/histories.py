@@ -234,6 +234,7 @@ class History:
             new if is_healthy and all(each.has_beacons for each in self.site.workers) else ()
         ):
             found = [text for text in self.site.warnings[each.name] if not is_misdirected(text)]
+            found = [text for text in found if not self.excuses.is_from_two_backends(text)]
             check("noisy", not (found or each.trouble), f"{each}: {found} {each.member.trouble()}")
 
     async def crash(self, app, host):
@@ -449,7 +450,7 @@ class History:
 
 def is_misdirected(text):
     """Return whether a warning is about traffic for the process that had the port before."""
-    return any(words in text for words in ("another cluster", "not on our keyring"))
+    return "not on our keyring" in text
 
 
 def play(seed, *, scenes=SCENES, layouts=LAYOUTS, steps=6):
