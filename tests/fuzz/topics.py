@@ -113,8 +113,18 @@ class World:
                 assert number > self.newest[index], "repeated or out of order"
                 self.newest[index] = number
                 owed.pop(number, None)
-                skipped = [each for each in owed if each < number]
+                skipped = {topic for each, topic in owed.items() if each < number}
+                skipped -= self.topics_with_held_gaps()
                 assert not skipped or any(isinstance(each, Gap) for each in queue.items)
+
+    def topics_with_held_gaps(self):
+        """Return the topics whose gap waits for its turn, that of the last message that it covers.
+
+        ``finish`` checks that it is delivered.
+        """
+        records = self.feed.held._records
+        numbers = {number for _, number, payloads, _ in records if payloads is None}
+        return {each.topic for each in self.subscriber.by_topic.values() if each.number in numbers}
 
     def end(self, how):
         """Leave gracefully, crash, be declared failed by mistake, or restart unnoticed."""
