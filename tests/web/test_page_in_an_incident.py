@@ -157,6 +157,32 @@ async def test_a_request_that_times_out_reopens_only_a_silent_stream(gossip_netw
         assert await page.value("view.source !== first")
 
 
+async def test_a_late_list_of_members_undoes_only_earlier_events(gossip_network, browser):
+    # One script does it all, because the next refresh corrects these states.
+    overtake = """(async () => {
+      const receive = (event, name, state) => {
+        const member = { ...members.get("a"), name, state };
+        handleEvent({ event, member, time: 1, why: "" });
+      };
+      const response = await fetchJson("members");
+      receive("member_failed", "b", "failed");
+      receive("member_joined", "earlier", "alive");
+      await fetchJson("status"); // so that the page's coarse clock advances
+
+      const original = fetchJson;
+      fetchJson = async () => response;
+      const refreshed = refresh();
+      fetchJson = original;
+      receive("member_failed", "c", "failed");
+      receive("member_joined", "later", "alive");
+      await refreshed;
+      return [...members.values()].map(({ name, state }) => [name, state]);
+    })()"""
+    async with gossip_network.clusters("a", "b", "c") as (a, _, _), open_page(browser, a) as page:
+        states = dict(await page.value(overtake))
+        assert states == {"a": "alive", "b": "alive", "c": "failed", "later": "alive"}
+
+
 async def test_a_history_advances_and_never_stands_under_another_name(gossip_network, browser):
     async with gossip_network.clusters("a", "b", "c") as (a, _, _), open_page(browser, a) as page:
         await page.value(f"{button_of('b')}.click()")

@@ -8,7 +8,8 @@ const TIMEOUT_MS = 5000; // a stopped process keeps its connections open, but ne
 
 const find = (id) => document.getElementById(id);
 const members = new Map(); // name -> member record
-const flashes = new Map(); // name -> time of its last event
+const eventTimes = new Map(); // name -> time of its last event
+const lastEventAt = (name) => eventTimes.get(name) ?? -Infinity;
 const view = {
   chosen: null, // the name of the member whose card is open
   places: [],

@@ -16,7 +16,7 @@ function handleEvent(event) {
   update(isActive(event.member) ? event.member : { ...event.member, since: event.time, why: event.why });
   if (isCutOff()) later(recheck);
   else if (event.member.state !== "alive") later(recheckIfAlone);
-  flashes.set(event.member.name, performance.now());
+  eventTimes.set(event.member.name, performance.now());
   later(show);
 }
 

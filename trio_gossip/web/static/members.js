@@ -3,15 +3,23 @@
 const STATES = ["alive", "suspect", "failed", "left"];
 
 async function refresh() {
+  const askedAt = performance.now();
   const body = await fetchJson("members");
   view.local = body.local;
   view.responders.add(body.local);
   document.title = body.cluster || "trio-gossip";
   setText("title", document.title);
   setText("seen-by", `as seen by ${body.local}`);
+
+  // Events have their own connection, so a newer one can overtake the response.
+  const isOvertaken = (name) => lastEventAt(name) >= askedAt;
   const names = new Set(body.members.map((member) => member.name));
-  for (const name of [...members.keys()]) if (!names.has(name)) members.delete(name);
-  for (const member of body.members) update(member);
+  for (const name of [...members.keys()]) {
+    if (!names.has(name) && !isOvertaken(name)) members.delete(name);
+  }
+  for (const member of body.members) {
+    if (!isOvertaken(member.name)) update(member);
+  }
   show();
 }
 

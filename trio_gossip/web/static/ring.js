@@ -36,7 +36,7 @@ function drawNow() {
     const angle = (2 * Math.PI * at) / sorted.length - Math.PI / 2;
     const x = width / 2 + radius * Math.cos(angle);
     const y = height / 2 + radius * Math.sin(angle);
-    const age = (now - (flashes.get(name) ?? -Infinity)) / FLASH_MS;
+    const age = (now - lastEventAt(name)) / FLASH_MS;
     context.fillStyle = colour(members.get(name).state);
     if (age < 1) {
       moving = true;
