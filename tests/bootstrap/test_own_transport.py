@@ -135,6 +135,40 @@ def test_sigterm_ends_an_opener_that_waits(start):
     assert (ended.returncode, ended.stdout, ended.stderr) == (-signal.SIGTERM, "cleaned up\n", "")
 
 
+SIGNALLED_IN_ANOTHER_THREAD = """
+import signal, sys, threading, traceback, trio
+from trio_gossip import start_member
+
+def is_main_waiting():
+    stack = traceback.extract_stack(sys._current_frames()[threading.main_thread().ident])
+    return stack[-1].name == "wait" and any("futures" in frame.filename for frame in stack)
+
+async def wait_for_broker():
+    while not is_main_waiting():
+        await trio.sleep(0.01)
+    signal.raise_signal(signal.{name})
+    await trio.sleep_forever()
+
+def time_out(*_):
+    raise TimeoutError
+
+signal.signal(signal.SIGALRM, time_out)
+try:
+    start_member(transport=wait_for_broker)
+except TimeoutError:
+    sys.exit(3)
+"""
+
+
+@pytest.mark.long
+@pytest.mark.skipif(sys.platform == "win32", reason="needs SIGTERM and SIGALRM")
+@pytest.mark.parametrize(("name", "code"), [("SIGTERM", -signal.SIGTERM), ("SIGALRM", 3)])
+def test_a_signal_ends_an_opener_even_if_it_does_not_wake_the_main_thread(name, code):
+    command = [sys.executable, "-c", SIGNALLED_IN_ANOTHER_THREAD.format(name=name)]
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
+    assert (ended.returncode, ended.stderr) == (code, "")
+
+
 # -- mistakes ---------------------------------------------------------------------------
 
 ENTRY_POINTS = [open_member, start_member, lambda **options: ProcessMember(options)]
