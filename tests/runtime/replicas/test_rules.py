@@ -366,6 +366,52 @@ async def test_a_greeting_is_repeated_until_the_newcomer_lists_its_sender(stage,
         assert newcomer.verbs == b"gg"
 
 
+@pytest.mark.parametrize(("seconds", "starts_meanwhile"), [(10, False), (10, True), (50, False)])
+async def test_a_failed_peer_that_returns_without_a_greeting_causes_a_repair(
+    stage, gossip_network, seconds, starts_meanwhile
+):
+    async with stage(settled=not starts_meanwhile) as (real, first, second):
+        second.status = b"-"
+        with gossip_network.isolate(first.name):
+            await trio.sleep(seconds)
+            if starts_meanwhile:
+                await real.start()
+            await trio.sleep(2)
+            first.responses[b"<"] = b"dmissed"
+        await gossip_network.wait_agreed()
+        await trio.sleep(2)
+        assert real.words == {b"missed"}
+
+
+async def test_a_failed_peer_beyond_the_limit_is_not_remembered(stage, gossip_network, monkeypatch):
+    monkeypatch.setattr("trio_gossip._runtime.replicas.replicator._FAILED_MAX", 0)
+    async with stage(settled=True) as (real, first, second):
+        second.status = b"-"
+        with gossip_network.isolate(first.name):
+            await trio.sleep(12)
+            first.responses[b"<"] = b"dmissed"
+        await gossip_network.wait_agreed()
+        await trio.sleep(2)
+        assert real.words == set()
+
+
+async def test_a_restart_under_the_name_of_a_failed_peer_causes_no_repair(stage, gossip_network):
+    async with stage(settled=True) as (_, first, second):
+        await gossip_network.crash(second.name)
+        await trio.sleep(12)
+        verbs_before = bytes(first.verbs)
+        async with gossip_network.cluster(second.name, join="a"):
+            await trio.sleep(4)
+            assert first.verbs == verbs_before
+
+
+async def test_a_newcomer_causes_no_repair(stage, gossip_network):
+    async with stage(settled=True) as (real, first, _), gossip_network.cluster("d", join="a") as d:
+        newcomer = Scripted(d, real)
+        await trio.sleep(3)
+        assert (first.verbs, newcomer.verbs) == (b"", b"g")
+
+
 async def test_a_greeting_from_an_unlisted_member_is_turned_down(stage):
     async with stage(settled=True) as (_, first, _):
         await first.cluster.leave()
