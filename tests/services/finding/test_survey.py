@@ -87,6 +87,23 @@ def test_a_survey_of_known_processes_ends_with_the_last_response():
     assert play(plan, {1: OTHER, 2: OTHER})[1] == [(SurveyPhase.QUERYING, [1, 2])]
 
 
+def test_a_late_last_response_does_not_leave_a_signpost_half_read():
+    plan = PLAN._replace(knock=None, known_open=[1])
+    survey = Survey(plan, lambda *_: False)
+    survey.advance(0.0)
+    now = survey.deadline
+    assert survey.advance(now).connect == [SIGNPOST]
+    survey.on_connect(SIGNPOST, None)
+    survey.on_beacon(1, OTHER, now)
+    assert survey.phase is SurveyPhase.SCANNING
+
+    survey.on_signpost(SIGNPOST, 2)
+    assert survey.advance(now).query == [2]
+    survey.on_beacon(2, OURS, now)
+    assert survey.phase is SurveyPhase.DONE
+    assert not survey.has_silent_signpost
+
+
 def unreachable(failure):
     error = PeerUnreachableError("(leaving) to another one")  # the words decide nothing
     error.failure = failure

@@ -184,7 +184,10 @@ class Survey:
         # A thorough plan that knows open ports beforehand has tested all ports of the own host. So
         # once these have responded, there is no further process to find.
         knows_all_processes = self.plan.known_open and self.plan.is_thorough
-        if self.is_found or (knows_all_processes and not self.silent):
+        # A signpost that is only half read, even this member's own, would look like a busy process.
+        # One that is slower than its wave still does, which causes a warning.
+        awaits_response = self.silent or self._connecting
+        if self.is_found or (knows_all_processes and not awaits_response):
             self.phase = SurveyPhase.DONE
 
     def on_connect(self, port: int, error: OSError | None) -> None:
