@@ -132,6 +132,14 @@ def test_a_silent_seed_that_is_down_or_of_another_cluster_holds_nobody_back(erro
     assert standing_of(finding) is Standing.ACCEPTED
 
 
+def test_a_port_that_passes_to_another_cluster_before_the_dial_is_no_split():
+    finding = finding_with(peer=ELSEWHERE)
+    fail(finding, WRONG_CLUSTER)
+    assert standing_of(finding, age=1.0) is Standing.ACCEPTED
+    fail(finding, WRONG_CLUSTER, REDIAL_SECONDS)  # the same process has responded again
+    assert standing_of(finding, REDIAL_SECONDS, age=2.0) is Standing.SPLIT
+
+
 def test_a_silent_process_of_another_cluster_is_not_dialled_in_each_round():
     place = Place(SEED)
     place.record_failure(FIRST, None, WRONG_CLUSTER, 0.0, is_named=True)

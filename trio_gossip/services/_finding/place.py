@@ -247,8 +247,9 @@ class Place:
         # A conflict of names ends with the process that has the name. A wrong key outlasts it.
         is_lasting = is_rejected and not isinstance(error, NameTakenError)
         if beacon is not None and self._can_refuse(beacon, is_named=is_named):
-            # A single failed dial may only mean that the member has just ended.
-            is_certain = is_rejected or is_repeated
+            # A single failed dial may only mean that the member has just ended, and that another
+            # cluster has its port. If that one has other keys, it looks like a rejection.
+            is_certain = setback is Setback.REJECTED or is_repeated
             established_at = now - beacon.established_ms / 1000
             self.refusals[port] = Refusal(str(error), established_at, now, is_certain, is_lasting)
         elif is_rejected and beacon is None:
