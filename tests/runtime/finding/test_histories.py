@@ -21,3 +21,7 @@ def test_each_scene_keeps_the_promises(gossip_seed, scene):
 def test_a_history_depends_only_on_its_seed():
     digests = [play(seed, steps=3).network.digest() for seed in (1, 1, 2, 2)]
     assert digests[0] == digests[1] != digests[2] == digests[3]
+
+
+def test_a_load_balancer_that_leads_a_dial_to_a_leaving_member_is_tried_again():
+    play(23385534998400, scenes=("restart_seed",), steps=1)

@@ -5,7 +5,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.services.finding.table import beacon_of, knowing
 from trio_gossip import Address, JoinResult, NameTakenError, RemoteProtocolError
+from trio_gossip._model.failures import RefusalReason
+from trio_gossip._model.refusals import refusal_error
 from trio_gossip._model.seeds import member_ports
 from trio_gossip.codec._beacon import Beacon, Kinship
 from trio_gossip.services._finding.peers import Peers
@@ -43,3 +46,21 @@ def test_a_process_that_does_not_know_the_names_holder_does_not_hide_the_conflic
 @pytest.mark.parametrize("dials", list(permutations([JOINED, FAILED])))
 def test_any_other_failure_does_not_hide_a_success(dials):
     assert result_of(dials) is JOINED
+
+
+@pytest.mark.parametrize(
+    ("established_ms", "reason", "is_contradictory"),
+    [
+        (5000, RefusalReason.LEAVING, True),
+        (0, RefusalReason.LEAVING, False),
+        (5000, RefusalReason.NOT_ADMITTED, False),
+    ],
+)
+def test_a_leave_contradicts_the_beacon_of_an_established_member(
+    established_ms, reason, is_contradictory
+):
+    search = Search(Place(HOST), knowing(), SurveyPlan(), is_join=True)
+    search.survey.on_beacon(PORTS[0], beacon_of("a", established_ms=established_ms), 0.0)
+    (port,) = search.advance(0.0)
+    search.on_dial(port, JoinResult(HOST, error=refusal_error("refused", reason, "")), 0.0)
+    assert search.is_contradictory is is_contradictory

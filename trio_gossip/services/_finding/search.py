@@ -103,12 +103,19 @@ class Search:
 
     @property
     def is_contradictory(self) -> bool:
-        """Return whether a process has responded, but its port was closed for the dial.
+        """Return whether a process has responded, but was gone or leaving for the dial.
 
-        It may have ended in between, or a virtual address has led to two different hosts.
+        It may have stopped in between, or a virtual address has led to two different hosts.
         """
+        if self._has_joined:
+            return False
         failures = [getattr(result.error, "failure", None) for result in self._results]
-        return DialFailure.REFUSED in failures and not self._has_joined
+        if DialFailure.REFUSED in failures:
+            return True
+        # A leaving member does not call itself established, so its own beacon contradicts nothing.
+        reasons = {getattr(result.error, "reason", None) for result in self._results}
+        has_established = any(beacon.is_established_kin for beacon in self.survey.beacons.values())
+        return has_established and reasons == {"leaving"}
 
     # -- steps --------------------------------------------------------------------------
 
