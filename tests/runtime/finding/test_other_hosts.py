@@ -225,3 +225,21 @@ async def test_a_host_that_leaves_does_not_excuse_a_seed_that_has_never_responde
     assert kind == "alone"
     assert THREE in text
     assert TWO not in text
+
+
+async def test_an_isolated_member_finds_new_workers_on_the_hosts_of_its_dead_peers(site):
+    seeds = list(HOSTS[:2])
+    old = [worker for host in seeds for worker in await site.start(host, join=seeds)]
+    (survivor,) = await site.start(HOSTS[2], join=seeds)
+    assert await until(lambda: is_whole([survivor, *old]))
+
+    # Another application takes the ports unseen, so the dead peers look merely stalled.
+    with site.network.isolate(HOSTS[2]):
+        await site.stop(old, is_crash=True)
+        for host in seeds:
+            site.launch(host, cluster="blog", key=WRONG_KEY, join=seeds)
+        await trio.sleep(0.05)  # the length of the cut
+
+    new = await site.start(seeds[0], 2, join=seeds)
+    assert await until(lambda: all(worker.name in survivor.view for worker in new))
+    assert await until(lambda: is_whole([survivor, *new]), 120)

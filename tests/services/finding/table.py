@@ -28,6 +28,7 @@ class Table:
     def __init__(self, cluster_id=b"shop"):
         self.cluster_id = cluster_id
         self.version = 0
+        self.is_isolated = False
         self._members = {}
         self.put("me", HERE)
 

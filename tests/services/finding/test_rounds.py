@@ -45,6 +45,15 @@ def test_an_empty_host_gets_its_rest_although_its_name_is_resolved_again():
     assert due_hosts(finding, 2.0) == [SEED]
 
 
+def test_the_host_of_a_listed_member_is_searched_only_during_isolation():
+    peers = knowing(a=SEED)
+    finding = finding_with(peers)
+    finding.set_seeds(SEEDS, 0.0)
+    assert due_hosts(finding) == []
+    peers.table.is_isolated = True
+    assert due_hosts(finding) == [SEED]
+
+
 def test_a_host_with_a_silent_process_is_searched_without_a_rest():
     finding = resting_until_two()
     finding.place(SEED, None).record_survey({}, [FIRST], [], 1.0)

@@ -1,7 +1,7 @@
 """Which places a member searches and when, and what the results mean for its readiness.
 
 Each place is searched once when a join names it, and then in periodic rounds for as long as no
-member is known there.
+member is known there, or this member is isolated.
 
 A member with a wrong key must not found a second cluster, or a rollout would replace the first with
 it. The rules, for a refusal by a member that was ready before this one:
@@ -236,6 +236,9 @@ class Finding:
     def _is_open(self, place: Place) -> bool:
         """Return whether a place has a process to follow up on, or lacks an expected member."""
         if place.pending:
+            return True
+        # An isolated member lists dead peers for minutes, which would hide their successors.
+        if place.is_seed and self._peers.table.is_isolated:
             return True
         # A new process finds those of its own host by itself, so that host needs no rounds. But if
         # a neighbour that was met there is lost, the host's address may have changed.
