@@ -143,6 +143,14 @@ def test_a_shared_table_matches_a_plain_table_and_never_modifies_its_base(
     assert snapshot(base) == before
 
 
+def test_a_table_that_reaping_has_made_small_is_searched_completely() -> None:
+    table, rng = table_of(6)
+    for name in ("n2", "n3", "n4", "n5"):
+        table.bury(table.get(name), now=1.0, keep=4.0)
+    for _ in range(200):
+        assert len(table.pick(2, accept_any, rng)) == 2
+
+
 def test_operations_on_a_stale_entry_apply_to_the_current_entry() -> None:
     table, _ = table_of(3)
     stale = table.get("n1")

@@ -264,7 +264,7 @@ class SharedTable(Membership):
         if count <= 0:
             return chosen  # The loop below checks the count only after it has chosen an entry.
         # A small table is searched completely, and a large one with up to three draws per slot.
-        is_small = size < 3 * count
+        is_small = len(self) < 3 * count
         draws = (int(rng.random() * size) for _ in range(3 * size))
         slots = rng.sample(range(size), size) if is_small else draws
         for slot in slots:
