@@ -86,6 +86,21 @@ def test_the_state_agreement_checker_is_idle_without_summaries() -> None:
     assert "state-agrees" in play(summaries=False).idle()
 
 
+def test_the_horizon_of_a_failed_writer_need_not_be_in_the_digest() -> None:
+    simulation, findings, attached = formed(state_tombstone_time=20.0)
+    simulation.write("a", "gone", b"1")
+    simulation.write("a", "gone", None)
+    simulation.run(2.0)
+    simulation.crash("a")
+    attached.calm()
+    simulation.run(25.0)
+
+    replica = simulation.processes["b"].state.replica(Scope.STATE)
+    assert not replica.slots.held
+    assert "a" in replica.horizons
+    assert not findings.violations
+
+
 @pytest.mark.long
 def test_state_that_is_not_repaired_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(State, "_gossip", lambda *_: None)
