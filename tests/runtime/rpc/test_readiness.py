@@ -7,6 +7,7 @@ from functools import partial
 import pytest
 import trio
 
+from tests.runtime.finding.site import until
 from trio_gossip import ClusterStoppedError, QuestionRefusedError, open_member
 from trio_gossip._runtime.readiness import Hold
 from trio_gossip.testing import AsyncioNetwork
@@ -104,6 +105,33 @@ async def test_a_ready_member_without_the_handler_does_not_delay_a_waiting_call(
         assert await web.ask_any(WORKER, "work", wait=True) == b"a"
 
 
+async def test_a_call_that_waits_for_a_missing_handler_ends_when_a_worker_is_ready(
+    members, gossip_network
+):
+    web, a, b = members
+    serve(a, b, limit=1)
+    async with trio.open_nursery() as calls:
+        for _ in range(3):
+            calls.start_soon(partial(web.ask_any, WORKER, "work", b"3", wait=True))
+        assert await until(lambda: web._driver.rpc_client.queued, 1)
+        async with gossip_network.cluster("bare", join="web", tags=WORKER) as bare:
+            hold(a)
+            hold(b)
+            await trio.sleep(10)
+            assert count_waits_for_handler(web, [a, b, bare], [a, b]) == 1
+            hold(a, None)
+            assert await until(lambda: not calls.child_tasks, 10)
+
+
+def count_waits_for_handler(caller, workers, serving):
+    """Return how many queued calls show the limit of ``wait=True`` in docs/guides/calls.md."""
+    if any(worker.is_ready for worker in serving):
+        return 0
+    without_handler = {worker.local.name for worker in workers if worker not in serving}
+    queued = caller._driver.rpc_client.queued
+    return sum(1 for call in queued if without_handler - call._unable)
+
+
 @pytest.mark.history(6, quick=0)
 async def test_every_waiting_call_ends_however_readiness_changes(gossip_network, gossip_seed):
     rng = random.Random(gossip_seed)
@@ -113,7 +141,8 @@ async def test_every_waiting_call_ends_however_readiness_changes(gossip_network,
     ):
         await gossip_network.wait_agreed()
         gossip_network.set_faults(latency=rng.choice([0.001, 0.05, 0.4]))
-        serve(*workers[: rng.randint(1, 3)], limit=2)
+        serving = workers[: rng.randint(1, 3)]
+        serve(*serving, limit=2)
         with trio.fail_after(120):
             async with trio.open_nursery() as nursery:
                 for _ in range(60):
@@ -121,6 +150,10 @@ async def test_every_waiting_call_ends_however_readiness_changes(gossip_network,
                         hold(rng.choice(workers), rng.choice([None, "hung", "hung"]))
                     nursery.start_soon(partial(web.ask_any, WORKER, "work", b"0.05", wait=True))
                     await trio.sleep(0.3 * rng.random())
+
+                await until(lambda: not nursery.child_tasks, 90)
+                assert count_waits_for_handler(web, workers, serving) == len(nursery.child_tasks)
+                hold(serving[0], None)
 
 
 async def test_a_waiting_call_raises_if_it_is_too_large_for_every_member(gossip_network):
