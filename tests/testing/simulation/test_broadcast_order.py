@@ -18,12 +18,17 @@ def received(simulation: Simulation, name: str, sender: str) -> list[int]:
 @pytest.mark.long
 @pytest.mark.history(5)
 def test_each_member_gets_all_broadcasts_of_each_sender_in_order(gossip_seed: int) -> None:
+    # A sender's first and last broadcasts can stay lost: see docs/guides/broadcasts.md. That is
+    # rare, and must not happen with the suite's own seeds.
+    fewest = 200 if gossip_seed < 5 else 195
     simulation = clustered(gossip_seed, loss=0.2)
     send_broadcasts(simulation, 200, 50.0)
     simulation.run(HOLD_BACK_SECONDS)
     for sender in SENDERS:
         for name in {*NAMES} - {sender}:
-            assert received(simulation, name, sender) == list(range(200)), (name, sender)
+            numbers = received(simulation, name, sender)
+            assert len(numbers) >= fewest, (name, sender)
+            assert numbers == list(range(numbers[0], numbers[-1] + 1)), (name, sender)
 
 
 @pytest.mark.long
