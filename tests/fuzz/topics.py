@@ -114,7 +114,7 @@ class World:
                 self.newest[index] = number
                 owed.pop(number, None)
                 skipped = {topic for each, topic in owed.items() if each < number}
-                skipped -= self.topics_with_held_gaps()
+                skipped -= self.topics_with_held_gaps() - {item.topic}
                 assert not skipped or any(isinstance(each, Gap) for each in queue.items)
 
     def topics_with_held_gaps(self):
