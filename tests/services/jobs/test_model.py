@@ -26,6 +26,13 @@ def test_every_promise_and_its_opposite_holds(gossip_seed, released, previous):
     assert dict(history.play().faults) == {}, history.steps
 
 
+def test_a_run_that_a_pause_has_delayed_keeps_its_old_token():
+    history = History(1798884250486, Build(CurrentProgram), None)
+    assert dict(history.play().faults) == {}
+    tokens = [run.token for run in history.ledger.runs[history.works[2]]]
+    assert tokens != sorted(tokens)
+
+
 def test_members_that_start_together_use_no_relay_on_a_healthy_network():
     """A runner that seems to need relays would give up its jobs."""
     histories = [History(seed, Build(CurrentProgram), None) for seed in range(0, 40, 4)]

@@ -103,7 +103,7 @@ class Ledger:
             is_paused |= was_hung and not is_kept
             if other.process is run.process or not (is_paused or self.is_split(work, run.began)):
                 self.fault("two runners", f"{who} and on {other.process.name}")
-        if run.token < (_tokens(earlier) or [0])[-1]:
+        if run.token < (_tokens(earlier) or [0])[-1] and not self._has_just_woken(run):
             self.fault("token fell", who)
         if work.is_once and any(map(self._is_lasting_success, earlier)):
             self.fault("once-only job ran again", who)
@@ -117,6 +117,14 @@ class Ledger:
             self._right_clock.add(run)
         self.runs[work].append(run)
         self.totals["runs"] += 1
+
+    def _has_just_woken(self, run):
+        """Return whether a run begins as its runner wakes, with the token from before the pause.
+
+        Its old token is what fences it off: see "Use the fencing token" in docs/guides/jobs.md.
+        """
+        own_tokens = [each.token for each in self.runs[run.work] if each.process is run.process]
+        return own_tokens[-1:] == [run.token] and run.began < run.process.woke_at + 0.001
 
     def _is_lasting_success(self, run):
         """Return whether a run has succeeded, and its process had a second to tell the others."""
