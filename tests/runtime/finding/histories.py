@@ -143,7 +143,7 @@ class History:
         for each in workers:
             if not {*self.holders(each.cluster, each.host)} - {*workers}:
                 self.excuses.allow(each, Excuse.LAST_HOLDER, "the shared keys")
-            if is_crash:
+            if is_crash or not each.has_beacons:  # the site stops those without a leave
                 self.crashed[each.member.local.address].add(each.cluster)
         await self.site.stop(workers, is_crash=is_crash)
         self.update_service()
@@ -268,6 +268,11 @@ class History:
 
     async def paused_stranger(self, app, host):
         needs_flag = self.has_flag(app, host)
+        # The first workers wait for a name that does not list their host, even without a stranger:
+        # see #dns-wait in docs/operate/network.md.
+        is_pool_name = self.layout not in ("addresses", "virtual address")
+        waits_for_dns = is_pool_name and host not in SEED_HOSTS and not self.of(app)
+        allowed = 33.0 if waits_for_dns else 3.0
         with ExitStack() as pauses:
             for each in self.site.workers:
                 if each.cluster != app and each.has_beacons:
@@ -276,7 +281,7 @@ class History:
             workers = self.launch(app, host)
             await self.become_ready(workers, needs_flag=needs_flag)
         seconds = max(each.ready_after for each in workers)
-        check("delayed", seconds < 3.0, f"{workers} were ready after {seconds:.1f} s")
+        check("delayed", seconds < allowed, f"{workers} were ready after {seconds:.1f} s")
 
     async def partition(self, app, host):
         is_near = any(each.host == host for each in self.holders(app, host))
