@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from tests.compatibility import versions
 from tests.compatibility.versions import (
     COMMITS,
     REQUIRE_VARIABLE,
@@ -50,3 +51,28 @@ def test_only_our_own_variable_turns_the_skip_into_a_failure(
     with pytest.raises((SKIPPED, FAILED), match="needs the git history") as raised:
         unpack("0.1", tmp_path)
     assert raised.type is outcome
+
+
+@pytest.mark.long
+def test_only_folders_of_one_version_share_their_packages(tmp_path):
+    first = unpack("0.1", tmp_path / "first") / "trio_gossip"
+    second = unpack("0.1", tmp_path / "second") / "trio_gossip"
+    later = unpack("0.2", tmp_path / "later") / "trio_gossip"
+    assert first.samefile(second)
+    assert not first.samefile(later)
+
+
+@pytest.mark.long
+def test_two_workers_can_unpack_a_version_at_the_same_time(monkeypatch, tmp_path):
+    extract = versions._extract
+
+    def extract_while_overtaken(*arguments):
+        monkeypatch.setattr(versions, "_extract", extract)
+        unpack("0.1", tmp_path / "fast")
+        extract(*arguments)
+
+    monkeypatch.setattr(versions, "SHARED_PACKAGES", tmp_path / "shared")
+    monkeypatch.setattr(versions, "_extract", extract_while_overtaken)
+    unpack("0.1", tmp_path / "slow")
+    module = "trio_gossip/__init__.py"
+    assert (tmp_path / "slow" / module).samefile(tmp_path / "fast" / module)

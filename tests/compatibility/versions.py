@@ -3,7 +3,9 @@
 import io
 import os
 import subprocess
+import tempfile
 import zipfile
+from pathlib import Path
 
 import pytest
 
@@ -41,6 +43,11 @@ REQUIRE_VARIABLE = "REQUIRE_OLD_VERSIONS"
 
 IMPORT_CHECK = ROOT / "tests" / "compatibility" / "import_check"
 
+PACKAGES = ("trio_gossip", "transports")
+
+SHARED_PACKAGES = ROOT / "build" / "versions"
+"""The released packages by the hash of their content, so that each is compiled only once."""
+
 
 def current_version():
     """Return the version that this code shows to peers: the next one, once work on it has begun."""
@@ -55,12 +62,44 @@ def versions_since(first):
     return VERSIONS[VERSIONS.index(first) :]
 
 
-def unpack(version, folder, paths=("trio_gossip", "transports")):
-    """Extract ``paths`` of a released version into ``folder``, and return the folder."""
-    zipped = read_history("archive", "--format=zip", COMMITS[version], *paths)
+def unpack(version, folder, paths=PACKAGES):
+    """Put ``paths`` of a released version into ``folder``, and return the folder.
+
+    The two packages are links to copies that all tests share, so a test must not change them.
+    """
+    commit = COMMITS[version]
+    folder.mkdir(parents=True, exist_ok=True)
+    for path in paths:
+        if path in PACKAGES:
+            (folder / path).symlink_to(_shared_copy(commit, path))
+        else:
+            _extract(commit, path, folder)
+    return folder
+
+
+def _shared_copy(commit, package):
+    """Return the folder of a released package, which the first caller extracts."""
+    tree = read_history("rev-parse", "--verify", f"{commit}:{package}").decode().strip()
+    shared = SHARED_PACKAGES / tree / package
+    if shared.exists():
+        return shared
+
+    shared.parent.mkdir(parents=True, exist_ok=True)
+    # The package gets its name in one step, so that no other worker finds half of it.
+    with tempfile.TemporaryDirectory(dir=shared.parent) as draft:
+        _extract(commit, package, draft)
+        try:
+            Path(draft, package).rename(shared)
+        except OSError:
+            if not shared.exists():  # otherwise another worker was faster
+                raise
+    return shared
+
+
+def _extract(commit, path, folder):
+    zipped = read_history("archive", "--format=zip", commit, path)
     with zipfile.ZipFile(io.BytesIO(zipped)) as archive:
         archive.extractall(folder)
-    return folder
 
 
 def importing_from(code):
