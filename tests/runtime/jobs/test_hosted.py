@@ -51,7 +51,7 @@ needs_timeout_in_cleanup = pytest.mark.skipif(
 )
 
 
-@pytest.mark.long
+# Quick and portable, so that CI also runs it on a Python that is newer than Debian 12's.
 @pytest.mark.parametrize(
     ("function", "seconds", "expected"),
     [
