@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+from pkgutil import resolve_name
 from typing import Any
 
 import attrs
@@ -11,13 +12,16 @@ import attrs
 def show_values(function: Any) -> None:
     """Put the real default values into the signature of an ``__init__`` that attrs generated.
 
-    The source of such a method has ``attr_dict['size'].default``, or ``NOTHING`` for a field with a
-    factory. Other functions are left unchanged.
+    Sphinx shows the source of such a method, which has an internal expression of attrs for each
+    default. Other functions are left unchanged.
     """
-    fields = getattr(function, "__globals__", {}).get("attr_dict", {}).values()
-    if not fields:
+    class_name, _, method = getattr(function, "__qualname__", "").rpartition(".")
+    if method != "__init__" or "<locals>" in class_name:
         return
-    defaults = {field.alias: _value(field.default) for field in fields}
+    owner = resolve_name(f"{function.__module__}:{class_name}")
+    if not attrs.has(owner):
+        return
+    defaults = {field.alias: _value(field.default) for field in attrs.fields(owner)}
     signature = inspect.signature(function)
     parameters = [
         each if each.default is each.empty else each.replace(default=defaults[name])

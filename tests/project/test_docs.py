@@ -200,12 +200,13 @@ def test_the_classes_and_functions_that_the_architecture_points_to_exist():
         assert attrgetter(name)(module)
 
 
-def test_documented_signatures_show_the_default_values_of_attrs_fields():
-    @attrs.frozen
-    class Settings:
-        _size: float = 4.0
-        seeds: list[str] = attrs.field(factory=list)
+@attrs.frozen
+class Settings:
+    _size: float = 4.0
+    seeds: list[str] = attrs.field(factory=list)
 
+
+def test_documented_signatures_show_the_default_values_of_attrs_fields():
     init = Settings.__init__
     signature = inspect.signature(init)
     owner, *others = signature.parameters.values()
