@@ -5,9 +5,10 @@ A history is a test that takes ``gossip_seed`` or ``gossip_network``, and has th
     @pytest.mark.history(8, quick=1)
     def test_lists_converge(gossip_seed): ...
 
-It runs with 8 seeds, of which all but the first are marked ``long``. The seeds start at
-``--gossip-seed``, which is 0 in the test suite, plus the mark's ``first``. This command runs pytest
-in rounds, each with a new first seed from the clock and new examples for the Hypothesis properties.
+It has 8 seeds, which ``tiers.history_seeds`` divides among the tiers. They start at
+``--gossip-seed``, which is 0 in the test suite, plus the mark's ``first``. This command plays all
+tiers in rounds, each with a new first seed from the clock and new examples for the Hypothesis
+properties.
 """
 
 import argparse
@@ -24,13 +25,13 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.project.files import ROOT
-from tests.tiers import first_quick
+from tests.tiers import history_seeds
 
 ROUND_SECONDS_MAX = 2 * 3600
 """Time limit of a round, for a hang outside any test, which pytest's own limit does not cover."""
 
 ROUND_OPTIONS = [
-    *("-m", "(history or hypothesis) and not slow and not peers"),
+    *("-m", "(history or hypothesis) and not peers"),
     "--continue-on-collection-errors",
     "--max-worker-restart=100",
 ]
@@ -82,7 +83,7 @@ def parametrize_history(metafunc):
     if mark is not None and int(option("--gossip-seeds")) == 1:
         (count,) = mark.args
         first = int(option("--gossip-seed")) + mark.kwargs.get("first", 0)
-        seeds = first_quick(mark.kwargs.get("quick", count), range(first, first + count))
+        seeds = history_seeds(range(first, first + count), mark.kwargs.get("quick", count))
         metafunc.parametrize("gossip_seed", seeds, ids=lambda seed: f"seed={seed}")
 
 

@@ -1,4 +1,4 @@
-"""Split the cases of a parametrised test between the quick and the long tier."""
+"""Split the cases of a parametrised test between the tiers, which CONTRIBUTING.md describes."""
 
 from collections.abc import Sequence
 
@@ -9,3 +9,28 @@ def first_quick(count: int, values: Sequence[object]) -> list[object]:
     """Return the values for ``parametrize``, with all but the first ``count`` marked ``long``."""
     later = (pytest.param(value, marks=pytest.mark.long) for value in values[count:])
     return [*values[:count], *later]
+
+
+def only_in_ci(chosen: Sequence[object], values: Sequence[object]) -> list[object]:
+    """Return the values for ``parametrize``, with all but the chosen ones marked ``slow``."""
+    assert all(value in values for value in chosen), "CI would not play a chosen value"
+    return [value if value in chosen else slow(value) for value in values]
+
+
+def oldest_and_newest(versions: Sequence[str]) -> list[object]:
+    """Return the versions for ``parametrize``, of which CI plays only the two ends."""
+    return only_in_ci([versions[0], versions[-1]], versions)
+
+
+def history_seeds(seeds: Sequence[int], quick: int) -> list[object]:
+    """Return the seeds for ``parametrize``, of which CI plays the first quarter, and at least two.
+
+    The first ``quick`` of those are quick.
+    """
+    in_ci = max(2, len(seeds) // 4)
+    return first_quick(quick, seeds[:in_ci]) + [slow(seed) for seed in seeds[in_ci:]]
+
+
+def slow(*arguments: object) -> object:
+    """Return one case for ``parametrize`` that runs before a release, and not in CI."""
+    return pytest.param(*arguments, marks=pytest.mark.slow)

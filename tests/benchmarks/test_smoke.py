@@ -36,7 +36,7 @@ RUNS = [
 ]
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.sockets
 @pytest.mark.skipif(sys.platform != "linux", reason="the benchmarks read Linux's /proc")
 @pytest.mark.parametrize(("name", "options"), RUNS)

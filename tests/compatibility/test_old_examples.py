@@ -8,6 +8,7 @@ import pytest
 
 from tests.compatibility.versions import unpack, versions_since
 from tests.project.files import ROOT
+from tests.tiers import oldest_and_newest
 
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
 
@@ -33,7 +34,7 @@ def test_the_example_tests_pass(tmp_path, version):
 
 
 @pytest.mark.parametrize("part", ["--ignore=chat", "chat", "rolling_deploy"])
-@pytest.mark.parametrize("version", versions_since("0.6"))
+@pytest.mark.parametrize("version", oldest_and_newest(versions_since("0.6")))
 def test_each_part_of_the_example_tests_passes(tmp_path, version, part):
     """Each part has its own ``pytest.ini``."""
     if part in ("chat", "rolling_deploy"):

@@ -15,6 +15,7 @@ import pytest
 from tests.compatibility.mixed import PATIENCE, lasting_port
 from tests.compatibility.versions import importing_from, unpack, versions_since
 from tests.project.files import ROOT
+from tests.tiers import oldest_and_newest
 from trio_gossip._util.version import VERSION
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -164,7 +165,7 @@ def test_an_upgrade_from_0_7_and_a_rollback_keep_the_expiring_keys_too(tmp_path)
     check_that_the_stores_have_all_expiring_keys(hosts)
 
 
-@pytest.mark.parametrize("version", versions_since("0.8"))
+@pytest.mark.parametrize("version", oldest_and_newest(versions_since("0.8")))
 def test_an_upgrade_and_a_rollback_lose_nothing_and_repeat_nothing(version, tmp_path):
     hosts = upgrade_and_roll_back(version, tmp_path)
     check_that_the_stores_have_all_expiring_keys(hosts)
@@ -173,7 +174,7 @@ def test_an_upgrade_and_a_rollback_lose_nothing_and_repeat_nothing(version, tmp_
         check_that_the_replica_outlasts_its_processes(hosts)
 
 
-@pytest.mark.parametrize("version", versions_since("0.9"))
+@pytest.mark.parametrize("version", oldest_and_newest(versions_since("0.9")))
 def test_an_upgrade_and_a_rollback_with_a_quorum_lose_nothing_and_repeat_nothing(version, tmp_path):
     """The first member of each deploy becomes ready only by a vote of the other version."""
     hosts = upgrade_and_roll_back(version, tmp_path, quorum=list(ADDRESSES.values()))

@@ -9,6 +9,7 @@ import pytest
 from tests.compatibility.mixed import HOST, PATIENCE
 from tests.compatibility.old_members import old_member
 from tests.compatibility.versions import VERSIONS, current_version, unpack
+from tests.tiers import oldest_and_newest
 from trio_gossip import start_member
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -19,7 +20,7 @@ SHOWN_AS_RANGE = {"0.1": "0.1 to 0.3", "0.2": "0.2 or 0.3", "0.3": "0.2 or 0.3"}
 """The versions that a peer cannot tell apart."""
 
 
-@pytest.fixture(scope="module", params=VERSIONS)
+@pytest.fixture(scope="module", params=oldest_and_newest(VERSIONS))
 def code(request, tmp_path_factory):
     return unpack(request.param, tmp_path_factory.mktemp("old"))
 
@@ -54,7 +55,7 @@ def test_a_member_is_ready_beside_a_build_without_state_and_leaves_its_keys_ther
         wait_until(lambda: ("StateChange", f"key {LONG}") in old.events)
 
 
-@pytest.mark.parametrize("version", VERSIONS)
+@pytest.mark.parametrize("version", oldest_and_newest(VERSIONS))
 def test_members_shows_the_version_of_an_older_member(version, tmp_path_factory, socket_folder):
     control = socket_folder / "new.sock"
     command = [sys.executable, "-m", "trio_gossip", "members", "--json", "--control", control]

@@ -11,6 +11,7 @@ import pytest
 from tests.compatibility.mixed import MixedCluster
 from tests.compatibility.versions import VERSIONS, unpack
 from tests.project.files import ROOT
+from tests.tiers import oldest_and_newest
 
 pytestmark = pytest.mark.sockets
 
@@ -149,7 +150,7 @@ def test_state_converges_after_a_rolling_update(tmp_path_factory):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("version", VERSIONS)
+@pytest.mark.parametrize("version", oldest_and_newest(VERSIONS))
 def test_a_write_that_gossip_loses_is_repaired_between_versions(version, tmp_path, monkeypatch):
     """Gossip never carries the key ``unheard``; see ``reporting_member.py``."""
     monkeypatch.setenv("MEMBER_SETTINGS", '{"push_pull_interval": 2.0}')

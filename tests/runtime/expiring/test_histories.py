@@ -31,6 +31,7 @@ def test_members_that_wait_for_a_locked_file_get_its_keys(gossip_seed):
     assert not history.broken, "\n".join(history.story)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("owner", "method", "fault", "promise"),
     [
@@ -59,6 +60,7 @@ def count_each_claim_as_an_absence(guard, _now):
     guard.absences += 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("owner", "method", "fault", "scene", "promise"),
     [

@@ -28,6 +28,7 @@ def blame_each_backlog(lag, _size):
     lag.is_overload = True
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("owner", "method", "fault", "scene", "promise"),
     [

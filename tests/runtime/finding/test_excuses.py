@@ -33,7 +33,7 @@ def excuses_after(scene):
     return excuses
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.parametrize("scene", ["start", "closed_firewall"])
 async def test_a_history_catches_a_false_failure_on_a_healthy_host(gossip_network, scene):
     async with open_site(gossip_network) as site:

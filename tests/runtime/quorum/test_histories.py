@@ -33,7 +33,7 @@ def test_histories_keep_the_promises(gossip_seed):
     assert not history.broken, "\n".join(history.story)
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.parametrize(("plant", "seed", "scene", "layout", "promise"), CATCHES)
 def test_a_history_catches_a_planted_bug(monkeypatch, plant, seed, scene, layout, promise):
     plant(monkeypatch)
@@ -43,7 +43,7 @@ def test_a_history_catches_a_planted_bug(monkeypatch, plant, seed, scene, layout
     assert any(promise in play(other, scene, layout, "evidence").broken for other in seeds)
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.parametrize(("seed", "scene", "layout"), sorted({row[1:4] for row in CATCHES}))
 def test_those_histories_keep_the_promises_without_a_bug(seed, scene, layout):
     history = play(seed, scene, layout, "evidence")

@@ -13,6 +13,7 @@ import pytest
 from tests.compatibility.versions import importing_from, unpack, versions_since
 from tests.project.files import ROOT
 from tests.runtime.replicas.deployment import Process
+from tests.tiers import oldest_and_newest
 from trio_gossip import Config, ConfigError, start_member
 from trio_gossip._runtime.store import snapshots
 from trio_gossip._runtime.store.backup import back_up
@@ -91,7 +92,7 @@ def test_a_disk_that_hangs_keeps_nobody_from_loading_or_stopping(store, monkeypa
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("version", versions_since("0.5"))
+@pytest.mark.parametrize("version", oldest_and_newest(versions_since("0.5")))
 def test_an_older_version_uses_the_file_and_leaves_the_replica_alone(store, tmp_path, version):
     old = unpack(version, tmp_path / "old")
     variables = os.environ | importing_from(old)

@@ -15,6 +15,7 @@ def test_every_promise_and_its_opposite_holds(gossip_seed):
     assert History(gossip_seed).play().failed == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("seed", "patch", "promise"),
     [

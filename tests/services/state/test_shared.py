@@ -184,7 +184,7 @@ class InfersDeletions(SharedStore):
                 self.drop(("", record.key))
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_the_model_notices_a_store_that_infers_deletions():
     flawed = SimpleNamespace(**vars(THIS) | {"store": InfersDeletions})
     assert any("lost" in SharedModel(seed, (flawed,), deletions=8).run() for seed in range(10))

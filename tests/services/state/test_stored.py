@@ -141,7 +141,7 @@ class ReadsNothing(StoredModel):
         self._files[name][0].read()
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.parametrize(("flawed", "broken"), [(KeepsTheOlder, "early"), (ReadsNothing, "lost")])
 def test_the_model_notices_a_flawed_store(flawed, broken):
     assert any(broken in flawed(seed).run() for seed in range(10))

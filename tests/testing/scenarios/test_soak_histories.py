@@ -33,7 +33,7 @@ def test_property(number):
 
 @pytest.mark.long
 def test_a_failure_prints_its_seed_and_a_command_that_repeats_it(tmp_path, monkeypatch, capsys):
-    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n history\n long\n")
+    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers =\n history\n long\n slow\n")
     (tmp_path / "conftest.py").write_text(CONFTEST)
     (tmp_path / "tests").mkdir()
     (tmp_path / "tests" / "test_new.py").write_text(HISTORY)
