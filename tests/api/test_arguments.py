@@ -159,6 +159,7 @@ TEXTS = {
 }
 
 
+@pytest.mark.long
 @rows_of(TEXTS)
 def test_an_enum_of_text_stands_for_its_value(play, row, caplog):
     # Unlike ==, the repr tells an enum from its value, as logs, metrics and spans would.
@@ -168,6 +169,7 @@ def test_an_enum_of_text_stands_for_its_value(play, row, caplog):
     assert caplog.messages == []
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 def test_a_member_on_threads_takes_enums_too():
     text = mixed_enum
@@ -179,6 +181,7 @@ def test_a_member_on_threads_takes_enums_too():
         assert a.config.advertise.host == "127.0.0.1"
 
 
+@pytest.mark.long
 async def test_the_kit_takes_enums_as_names(gossip_network):
     a, b, c = map(mixed_enum, "abc")
     async with gossip_network.clusters(a, b), gossip_network.cluster(c, join=a) as member:
@@ -187,6 +190,7 @@ async def test_the_kit_takes_enums_as_names(gossip_network):
         assert repr(sorted(names_of(member.members()))) == "['a', 'c']"
 
 
+@pytest.mark.long
 async def test_a_job_with_an_enum_as_its_key_is_found_without_its_tag(gossip_network):
     async with gossip_network.cluster("a", tags={"role": "web"}) as a:
         a.add_every(mixed_enum("report"), 3600, nothing, tag="role=web")
@@ -214,6 +218,7 @@ STORED_NAMES = {
 }
 
 
+@pytest.mark.long
 @rows_of(STORED_NAMES)
 def test_a_name_from_an_enums_label_stays_and_gets_one_warning(play, row, caplog):
     assert play(row, str_enum) == play(row, str)
@@ -223,6 +228,7 @@ def test_a_name_from_an_enums_label_stays_and_gets_one_warning(play, row, caplog
     assert "stands for its label 'Names.LABEL'" in warning
 
 
+@pytest.mark.long
 async def test_the_advised_texts_keep_what_a_store_holds(gossip_network, caplog):
     runs = []
 
@@ -285,6 +291,7 @@ FILTERS = {
 }
 
 
+@pytest.mark.long
 @rows_of(FILTERS)
 def test_a_filter_that_can_never_match_gets_one_warning(play, row, caplog):
     assert play(row, {"shard": "3", "gpu": None})
@@ -293,12 +300,14 @@ def test_a_filter_that_can_never_match_gets_one_warning(play, row, caplog):
     assert caplog.text.count("the filter for the tag 'shard' matches no member") == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("tag", [{"role": ["web", "api"]}, ["role=web"]], ids=str)
 def test_a_list_in_a_filter_is_explained(play, tag):
     with pytest.raises(TypeError, match="tag must be a string, or a mapping with one string"):
         play(FILTERS["owners"], tag)
 
 
+@pytest.mark.long
 def test_update_tags_says_that_it_takes_a_mapping(play):
     with pytest.raises(LocalProtocolError, match="changes must be a mapping"):
         play(lambda a, b, changes: a.update_tags(changes), "role=web")
@@ -309,6 +318,7 @@ def test_update_tags_says_that_it_takes_a_mapping(play):
 WRONG = ["2", timedelta(seconds=2), 0, math.nan]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "call", "also_wrong"),
     [
@@ -353,6 +363,7 @@ async def count_admitted(a, b, limit):
     return len(admitted)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("row", "number", "expected"),
     [
@@ -367,6 +378,7 @@ def test_a_float_works_as_a_count(play, row, number, expected):
     assert play(row, number) == expected
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("limit", "is_warned"), [(1.5, True), (2.0, False), (math.inf, False)])
 def test_only_a_fractional_limit_gets_a_warning(play, caplog, limit, is_warned):
     play(count_admitted, limit)

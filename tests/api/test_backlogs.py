@@ -140,6 +140,7 @@ def merging(work):
     return scene
 
 
+@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("source", SOURCES)
 def test_reading_a_backlog_lets_the_loop_turn(kind, source, work, real_time):
@@ -148,6 +149,7 @@ def test_reading_a_backlog_lets_the_loop_turn(kind, source, work, real_time):
     assert max(work.per_turn.values()) <= STREAK_MAX
 
 
+@pytest.mark.long
 @on_both_loops
 def test_merging_a_backlog_of_deltas_lets_the_loop_turn(kind, work, real_time):
     play(kind, merging(work))
@@ -164,6 +166,7 @@ def test_a_generator_that_computes_lets_an_asyncio_loop_turn(work, real_time):
     assert max(work.per_turn.values()) <= STREAK_MAX
 
 
+@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("source", [topic, stream, None], ids=["topic", "stream", "replica"])
 def test_in_virtual_time_slow_work_adds_no_checkpoint(kind, source, work):
@@ -171,6 +174,7 @@ def test_in_virtual_time_slow_work_adds_no_checkpoint(kind, source, work):
     assert max(work.per_turn.values()) >= len(ITEMS) - 1
 
 
+@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("source", SOURCES)
 def test_a_reader_that_is_cancelled_when_the_loop_turns_loses_no_item(
@@ -193,6 +197,7 @@ def test_a_reader_that_is_cancelled_when_the_loop_turns_loses_no_item(
     assert work.done == ITEMS
 
 
+@pytest.mark.long
 @on_both_loops
 @pytest.mark.parametrize("source", SHAREABLE)
 def test_two_readers_of_a_backlog_get_each_item_once_and_in_order(kind, source, work, real_time):
@@ -215,6 +220,7 @@ def test_two_readers_of_a_backlog_get_each_item_once_and_in_order(kind, source, 
     assert readers == {"first", "second"}
 
 
+@pytest.mark.long
 def test_a_reader_that_lets_the_loop_turn_by_itself_gets_no_further_checkpoint(work, real_time):
     async def scene(a, b):
         async with topic(a, b) as read:
@@ -232,6 +238,7 @@ def test_a_reader_that_lets_the_loop_turn_by_itself_gets_no_further_checkpoint(w
 # -- calls that are withdrawn, and a loop that is late ------------------------------------------
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("name", "runs"), [("work", 1), ("trio-gossip work", 2)])
 def test_on_trio_a_call_that_arrives_with_its_withdrawal_starts_only_if_it_is_built_in(name, runs):
     network = GossipNetwork(0)
@@ -256,6 +263,7 @@ def test_on_trio_a_call_that_arrives_with_its_withdrawal_starts_only_if_it_is_bu
     assert len(begun) == runs
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("seconds", "counted"), [(0.9, 0), (4.5, 2)])
 def test_a_late_asyncio_loop_is_counted_and_logged_once_but_is_no_trouble(seconds, counted, caplog):
     network = AsyncioNetwork(0)
@@ -273,6 +281,7 @@ def test_a_late_asyncio_loop_is_counted_and_logged_once_but_is_no_trouble(second
     assert caplog.text.count("the program's event loop is late") == min(1, counted)
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 def test_a_call_that_is_withdrawn_while_an_asyncio_loop_is_busy_does_not_start():
     begun = []

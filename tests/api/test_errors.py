@@ -158,6 +158,7 @@ METHODS = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", METHODS)
 async def test_a_transport_error_propagates_unwrapped_from_open_cluster(world, method):
     await world.start("b")
@@ -170,6 +171,7 @@ async def test_a_transport_error_propagates_unwrapped_from_open_cluster(world, m
     assert caught == [transport.error]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", METHODS)
 async def test_a_transport_error_propagates_unwrapped_from_serve_cluster(world, method):
     await world.start("b")
@@ -207,6 +209,7 @@ async def test_closing_the_transport_while_connecting_raises_a_single_error(worl
         await close_transport()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", range(8))  # trio runs tasks in any order
 async def test_a_pending_call_adds_no_error_when_the_transport_is_closed(world, number):
     """The pending call must not report the stop before the block receives its cause."""
@@ -225,6 +228,7 @@ async def test_a_pending_call_adds_no_error_when_the_transport_is_closed(world, 
         await close_transport()
 
 
+@pytest.mark.long
 async def test_a_second_cluster_on_one_transport_ends_with_one_error(world):
     """The packet task and the stream task both fail, but the errors do not form a group."""
     a, b = await world.cluster_of("ab")
@@ -308,6 +312,7 @@ ERRORS = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("error", ERRORS, ids=lambda error: type(error).__name__)
 @pytest.mark.parametrize("about", ["b", "c"])
 async def test_an_error_in_the_admit_hook_is_logged_once(world, error, about, caplog):
@@ -326,6 +331,7 @@ async def test_an_error_in_the_admit_hook_is_logged_once(world, error, about, ca
     assert record.exc_info[1] is error
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("about", ["b", "c"])
 async def test_an_interrupt_in_the_admit_hook_stops_the_cluster(world, about):
     error = KeyboardInterrupt()  # if swallowed, the program would continue without its cluster
@@ -344,6 +350,7 @@ async def test_an_interrupt_in_the_admit_hook_stops_the_cluster(world, about):
 # -- calls that wait when the cluster stops --------------------------------------------------------
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("call", ["join", "leave", "ping", "send_reliable", "wait_member"])
 async def test_a_pending_call_raises_when_the_cluster_stops(world, call):
     """No task remains to complete the call, so it must fail instead of hanging."""
@@ -388,6 +395,7 @@ class Small(WrappedTransport):
         return 500
 
 
+@pytest.mark.long
 async def test_a_join_of_several_seeds_ends_with_one_error_when_the_cluster_stops(world):
     """A group with one error per seed would escape ``except GossipError``."""
     a = await world.start("a")

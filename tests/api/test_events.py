@@ -77,6 +77,7 @@ async def test_events_and_the_snapshot_fit_together_without_a_gap(world):
         assert active == {member.name: member.state for member in a.members()}
 
 
+@pytest.mark.long
 async def test_a_snapshot_holds_every_event_that_was_delivered(world):
     a = await world.start("a")
     with a.events() as events:
@@ -164,6 +165,7 @@ def numbers_in(events):
     ]
 
 
+@pytest.mark.long
 async def test_overflowing_events_are_replaced_in_order_by_one_lagged_event(world):
     a, _ = await world.cluster_of("ab")
     with a.events(limit=3) as events:
@@ -174,6 +176,7 @@ async def test_overflowing_events_are_replaced_in_order_by_one_lagged_event(worl
     assert a.statistics().events_missed == 7
 
 
+@pytest.mark.long
 async def test_messages_without_a_subscriber_are_counted_as_unread(world):
     a, _ = await world.cluster_of("ab")
     await send_numbers(world, range(3))
@@ -183,6 +186,7 @@ async def test_messages_without_a_subscriber_are_counted_as_unread(world):
     assert a.statistics().messages_unread == 3
 
 
+@pytest.mark.long
 async def test_a_freed_slot_takes_new_events_after_the_lagged_event(world):
     a, _ = await world.cluster_of("ab")
     with a.events(limit=3) as events:
@@ -194,6 +198,7 @@ async def test_a_freed_slot_takes_new_events_after_the_lagged_event(world):
         assert numbers_in(await read_events(events, 4)) == [2, -3, 6, -1]
 
 
+@pytest.mark.long
 async def test_a_limit_of_one_still_delivers(world):
     a, _ = await world.cluster_of("ab")
     with a.events(limit=1) as events:
@@ -251,6 +256,7 @@ async def test_a_consumer_that_sleeps_for_a_minute_delays_no_consumer_or_member(
         assert sorted(change.value or b"" for change in last) == [b"597", b"598", b"599"]
 
 
+@pytest.mark.long
 async def test_iteration_yields_queued_events_and_ends_when_the_cluster_stops(world):
     a, _ = await world.cluster_of("ab")
     with a.events() as events:
@@ -288,6 +294,7 @@ async def test_the_local_leave_event_can_be_read_after_the_block(world):
     assert kinds == ["MemberLeft"]
 
 
+@pytest.mark.long
 async def test_closing_inside_of_the_iteration_ends_it(world):
     a, _ = await world.cluster_of("ab")
     seen = []
@@ -304,6 +311,7 @@ async def test_closing_inside_of_the_iteration_ends_it(world):
     assert [event async for event in events] == [], "a closed subscription must yield no events"
 
 
+@pytest.mark.long
 async def test_two_tasks_may_share_a_subscription(world):
     a, _ = await world.cluster_of("ab")
     got = []
@@ -321,6 +329,7 @@ async def test_two_tasks_may_share_a_subscription(world):
     assert sorted(numbers_in(got)) == list(range(20))
 
 
+@pytest.mark.long
 async def test_every_step_of_an_iteration_is_a_checkpoint(world):
     a, _ = await world.cluster_of("ab")
     with a.events() as events:
@@ -330,6 +339,7 @@ async def test_every_step_of_an_iteration_is_a_checkpoint(world):
                 await events.__anext__()
 
 
+@pytest.mark.long
 async def test_there_is_a_bound_on_subscriptions(world):
     a = await world.start("a")
     kept = [a.events() for _ in range(SUBSCRIPTIONS_MAX)]
@@ -341,6 +351,7 @@ async def test_there_is_a_bound_on_subscriptions(world):
         subscription.close()
 
 
+@pytest.mark.long
 async def test_an_abandoned_subscription_does_not_block_reliable_messages(world):
     """An abandoned subscription has no reader, so its full queue must not block messages."""
     a, b = await world.cluster_of("ab")
@@ -355,6 +366,7 @@ async def test_an_abandoned_subscription_does_not_block_reliable_messages(world)
     assert a.statistics().subscriptions == 0
 
 
+@pytest.mark.long
 async def test_a_blocked_message_proceeds_when_the_full_subscription_is_dropped(world):
     a, b = await world.cluster_of("ab")
     full = a.events(limit=1)
@@ -370,6 +382,7 @@ async def test_a_blocked_message_proceeds_when_the_full_subscription_is_dropped(
                 await trio.sleep(0.01)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_queued", [True, False], ids=["already queued", "arrives later"])
 async def test_an_iteration_cancelled_at_any_step_loses_no_event(world, is_queued):
     a, _ = await world.cluster_of("ab")

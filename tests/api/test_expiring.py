@@ -72,6 +72,7 @@ def test_a_declared_key_returns_to_its_default_and_watchers_are_told(network):
     network.run(main)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("ahead", [0, 0.05, 2])
 @pytest.mark.parametrize("first_writer", ["slow", "fast"])
 async def test_passing_the_time_left_back_keeps_the_deadline(gossip_network, ahead, first_writer):
@@ -91,6 +92,7 @@ async def test_passing_the_time_left_back_keeps_the_deadline(gossip_network, ahe
         assert new_deadline == pytest.approx(deadline, abs=0.005)
 
 
+@pytest.mark.long
 async def test_the_time_left_is_at_most_the_ttl_of_the_map(gossip_network):
     async with gossip_network.clusters("old", "new") as (old, new):
         longer, shorter = old.expiring("m", ttl=3600), new.expiring("m", ttl=10)
@@ -188,6 +190,7 @@ def test_asyncio_and_threads_share_a_map():
             call()
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 def test_reads_and_writes_do_not_wait_for_the_members_thread():
     released, resumed = threading.Event(), threading.Event()

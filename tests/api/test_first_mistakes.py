@@ -58,6 +58,7 @@ def test_packets_too_small_for_a_ping_are_refused():
         Engine(Config.lan(name="a"), address_of("a"), rng=random.Random(1), packet_limit=20)
 
 
+@pytest.mark.long
 async def test_a_join_error_reports_that_the_seeds_member_table_is_full(world):
     await world.cluster_of("ab", members_max=2)
     c = await world.start("c")

@@ -14,6 +14,7 @@ from trio_gossip import (
 )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "use",
     [
@@ -37,6 +38,7 @@ async def test_a_dead_peer_is_unreachable_before_and_after_its_failure(gossip_ne
             assert late.value.may_have_begun is False
 
 
+@pytest.mark.long
 async def test_every_use_of_a_stopped_member_raises_the_same_error(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, _):
         a.publish("topic", b"")

@@ -76,10 +76,12 @@ async def sessions(gossip_network):
         yield a.expiring("sessions", ttl=600)
 
 
+@pytest.mark.long
 async def test_reads_on_trio_name_the_map(sessions):
     assert_only_the_map_is_named(await texts_of_reads_and_changes(sessions))
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 def test_reads_on_asyncio_name_the_map():
     async def main():
@@ -89,6 +91,7 @@ def test_reads_on_asyncio_name_the_map():
     assert_only_the_map_is_named(asyncio.run(main()))
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 def test_reads_in_a_thread_name_the_map():
     with start_member("a", "127.0.0.1:0", leave_linger=0.0) as a:
@@ -99,6 +102,7 @@ def test_reads_in_a_thread_name_the_map():
     assert_only_the_map_is_named(texts)
 
 
+@pytest.mark.long
 async def test_reads_of_a_shared_key_name_the_key(gossip_network):
     async with gossip_network.clusters("a") as (a,):
         for text in await texts_of_reads_and_changes(a.shared):

@@ -94,6 +94,7 @@ async def test_forget_removes_a_gone_member_on_all_reachable_members(gossip_netw
             await a.forget("")
 
 
+@pytest.mark.long
 async def test_forget_is_only_local_on_memberlists_wire(gossip_network):
     async with gossip_network.clusters(*"abc", wire="memberlist") as (a, b, c):
         await b.leave()
@@ -169,6 +170,7 @@ async def test_trouble_reports_cut_off_after_isolation_but_not_after_a_peer_cras
         assert trouble_kind(b) != "cut off"
 
 
+@pytest.mark.long
 async def test_a_lone_survivor_is_not_cut_off_if_its_peers_port_is_closed(
     gossip_network, no_loop_lag
 ):
@@ -206,6 +208,7 @@ async def test_cut_off_lasts_until_all_failed_members_are_forgotten(
         assert trouble_kind(a) is None
 
 
+@pytest.mark.long
 async def test_forget_reports_false_for_an_older_member_without_a_gone_list(gossip_network):
     async with gossip_network.clusters(*"abc") as (a, b, c):
         b._driver.rpc_server.by_name.clear()  # simulate an older version

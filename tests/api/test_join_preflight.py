@@ -26,6 +26,7 @@ async def refusal(cluster, seed):
     return str(error.value)
 
 
+@pytest.mark.long
 async def test_a_joiner_that_is_not_admitted_gets_an_error_and_learns_no_members(gossip_network):
     async with (
         gossip_network.clusters(
@@ -86,6 +87,7 @@ def test_reusing_a_dead_members_address_does_not_merge_two_clusters():
     assert {member.name for member in stranger.members()} == {"x", "y"}
 
 
+@pytest.mark.long
 async def test_a_join_fails_if_the_seeds_table_exceeds_members_max(gossip_network):
     async with (
         gossip_network.clusters("a", "b", "c", wire="memberlist"),
@@ -94,6 +96,7 @@ async def test_a_join_fails_if_the_seeds_table_exceeds_members_max(gossip_networ
         assert "more members than members_max" in await refusal(small, gossip_network.address("a"))
 
 
+@pytest.mark.long
 async def test_a_join_fails_if_the_local_table_is_too_large_to_send(gossip_network, monkeypatch):
     async with (
         gossip_network.clusters("a", "b", wire="memberlist"),

@@ -16,6 +16,7 @@ def kinds(member):
     return [trouble["kind"] for trouble in status_record(member)["troubles"]]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("quorum", "expected"),
     [
@@ -35,6 +36,7 @@ async def test_a_member_without_responses_is_cut_off_unless_it_holds_the_lease_a
             assert kinds(a) == expected
 
 
+@pytest.mark.long
 async def test_a_member_whose_peers_respond_late_is_slow(gossip_network, monkeypatch):
     async with gossip_network.clusters("a", "b") as (a, _):
         assert kinds(a) == []
@@ -52,6 +54,7 @@ async def test_a_silent_host_is_trouble_only_between_the_start_and_the_leave(gos
         assert kinds(a) == []
 
 
+@pytest.mark.long
 async def test_a_lease_that_is_about_to_return_asks_for_no_check_of_the_hosts(gossip_network):
     async with gossip_network.clusters("a", "b", quorum="b") as (a, _):
         with gossip_network.isolate("a"):

@@ -50,6 +50,7 @@ async def test_a_graceful_leave_is_acknowledged_by_all_peers(gossip_network):
         assert clusters[0].member(NAMES[1]).state == "left"
 
 
+@pytest.mark.long
 async def test_messages_arrive(gossip_network):
     async with gossip_network.clusters(*NAMES[:2], wire="memberlist") as (one, other):
         with other.events() as events:
@@ -71,6 +72,7 @@ async def test_a_forged_claim_at_the_maximum_incarnation_removes_no_member(gossi
         assert all(active(cluster) == NAMES for cluster in clusters)
 
 
+@pytest.mark.long
 async def test_a_joiner_with_incompatible_versions_gets_the_reason_and_is_not_added(gossip_network):
     async with gossip_network.clusters(*NAMES[:2], wire="memberlist") as clusters:
         with pytest.raises(JoinError, match="user protocol 4"):
@@ -81,6 +83,7 @@ async def test_a_joiner_with_incompatible_versions_gets_the_reason_and_is_not_ad
         assert active(clusters[0]) == NAMES[:2]
 
 
+@pytest.mark.long
 async def test_a_cancelled_join_leaves_no_pending_command(gossip_network):
     async with (
         gossip_network.clusters(*NAMES[:2], wire="memberlist") as clusters,

@@ -21,6 +21,7 @@ async def collect(events, into, pause=0.0):
         await trio.sleep(pause)
 
 
+@pytest.mark.long
 async def test_messages_share_one_connection_and_are_not_treated_as_calls(world):
     a, b = await world.cluster_of("ab")
     world.network.set_faults(latency=0.01)
@@ -65,6 +66,7 @@ async def test_a_connection_beyond_the_keep_limit_is_served_and_then_closed(worl
         await until(lambda: (a.statistics().streams, b.statistics().streams) == (1, 0))
 
 
+@pytest.mark.long
 async def test_long_messages_beyond_the_memory_budget_wait_for_their_turn(world):
     a, b = await world.cluster_of("ab", message_bytes_max=50_000)
     async with trio.open_nursery() as nursery:
@@ -88,6 +90,7 @@ async def test_a_draining_member_receives_messages(world, nursery):
     assert b.statistics().messages_unread == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_announced", [False, True], ids=["older", "rolled back"])
 async def test_an_older_member_gets_a_stream_for_each_message(world, monkeypatch, is_announced):
     if not is_announced:
@@ -99,6 +102,7 @@ async def test_an_older_member_gets_a_stream_for_each_message(world, monkeypatch
     assert "asked_unknown" not in counters(b)
 
 
+@pytest.mark.long
 async def test_an_unread_subscription_lags_and_delays_the_sender_only_once(world, nursery):
     a, b = await world.cluster_of("ab")
     got, sent = [], [b"%d" % number for number in range(20)]
@@ -145,6 +149,7 @@ async def serve_a_monitor(cluster, _folder):
     await Control([], cluster, None, None, {})._monitor(discard)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("observe", [wait_for_a_member, keep_a_snapshot, serve_a_monitor])
 async def test_the_library_does_not_count_as_a_reader_of_messages(world, tmp_path, observe):
     a, b = await world.cluster_of("ab")

@@ -51,6 +51,7 @@ async def test_a_broadcast_replaces_a_queued_broadcast_with_the_same_key(world):
     assert received == {b"newest", b"other"}
 
 
+@pytest.mark.long
 async def test_a_long_broadcast_reaches_the_others_by_stream(world):
     a, b, c = await world.cluster_of("abc")
     payload = bytes(range(256)) * 256
@@ -64,6 +65,7 @@ async def test_a_long_broadcast_reaches_the_others_by_stream(world):
         a.broadcast(bytes(65537))
 
 
+@pytest.mark.long
 async def test_a_broadcast_too_large_for_a_packet_is_refused_at_the_call(world):
     a, b = await world.cluster_of("ab", lazy_bytes=65536)
     with pytest.raises(LocalProtocolError, match="does not fit a packet of 1400 bytes"):
@@ -81,6 +83,7 @@ async def test_a_broadcast_too_large_for_a_packet_is_refused_at_the_call(world):
         assert (await next_of(events, MessageReceived)).payload == bytes(size)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("payload", ["text", bytearray(b"x"), memoryview(b"x"), None])
 async def test_payloads_are_bytes(world, payload):
     a, _ = await world.cluster_of("ab")
@@ -94,6 +97,7 @@ async def test_payloads_are_bytes(world, payload):
 # -- datagrams -------------------------------------------------------------------------------------
 
 
+@pytest.mark.long
 async def test_a_datagram_reaches_one_member_only(world):
     a, b, c = await world.cluster_of("abc")
     with b.events() as at_b, c.events() as at_c:
@@ -117,6 +121,7 @@ async def test_a_member_may_send_to_itself(world):
         assert (await next_of(events, MessageReceived)).payload == b"note 2"
 
 
+@pytest.mark.long
 async def test_sending_to_an_unknown_or_departed_member_raises(world):
     a, b = await world.cluster_of("ab")
     await b.leave()
@@ -130,6 +135,7 @@ async def test_sending_to_an_unknown_or_departed_member_raises(world):
     assert a.statistics().streams == 0
 
 
+@pytest.mark.long
 async def test_a_datagram_too_large_is_refused_at_the_call(world):
     a, _ = await world.cluster_of("ab")
     with pytest.raises(LocalProtocolError, match="use send_reliable"):
@@ -139,6 +145,7 @@ async def test_a_datagram_too_large_is_refused_at_the_call(world):
 # -- pings -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.long
 async def test_a_ping_without_an_answer_fails_after_the_probe_timeout(world):
     a, _ = await world.cluster_of("ab")
     world.network.partition("10.0.0.1", "10.0.0.2")
@@ -148,6 +155,7 @@ async def test_a_ping_without_an_answer_fails_after_the_probe_timeout(world):
     assert trio.current_time() - start == pytest.approx(0.5, abs=0.01)
 
 
+@pytest.mark.long
 async def test_concurrent_pings_each_measure_their_own_round_trip(world):
     a, _, _ = await world.cluster_of("abc")
     world.network.set_link("10.0.0.1", "10.0.0.2", latency=0.05)
@@ -163,6 +171,7 @@ async def test_concurrent_pings_each_measure_their_own_round_trip(world):
     assert seconds == {"b": pytest.approx(0.1), "c": pytest.approx(0.2)}
 
 
+@pytest.mark.long
 async def test_a_restart_within_one_second_loses_no_broadcast(world, monkeypatch):
     """A restarted member must not reuse sequence numbers, which peers drop as duplicates."""
     clock = SimpleNamespace(wall=itertools.count(1_800_000_000.25, 1e-3).__next__)
@@ -178,6 +187,7 @@ async def test_a_restart_within_one_second_loses_no_broadcast(world, monkeypatch
             await world.kill("b")
 
 
+@pytest.mark.long
 async def test_the_first_broadcast_of_a_member_is_not_held_back(world):
     """Its sequence number is high, but ordered receivers must not wait for lower numbers."""
     a = await world.start("a", config=Config.lan(name="a", seed=1, broadcasts_in_order=True))
@@ -213,6 +223,7 @@ async def test_a_reliable_message_of_any_size_arrives_whole(world, size):
     await until(lambda: not a.statistics().streams + b.statistics().streams)
 
 
+@pytest.mark.long
 async def test_one_byte_over_the_cap_is_refused_at_the_call(world):
     a, _ = await world.cluster_of("ab")
     with pytest.raises(LocalProtocolError, match="20971521 bytes is over the limit of 20971520"):
@@ -234,6 +245,7 @@ async def test_a_receiver_rejects_a_message_over_its_own_size_limit(world):
     await until(lambda: not a.statistics().streams + b.statistics().streams)
 
 
+@pytest.mark.long
 async def test_a_reliable_message_to_a_killed_process_fails_as_connection_refused(world):
     a, _ = await world.cluster_of("ab")
     await world.kill("b")
@@ -241,6 +253,7 @@ async def test_a_reliable_message_to_a_killed_process_fails_as_connection_refuse
         await a.send_reliable("b", b"x")
 
 
+@pytest.mark.long
 async def test_a_reliable_message_across_a_partition_times_out(world):
     a, _ = await world.cluster_of("ab")
     world.network.partition("10.0.0.1", "10.0.0.2")
@@ -252,6 +265,7 @@ async def test_a_reliable_message_across_a_partition_times_out(world):
     await until(lambda: a.statistics().streams == 0)
 
 
+@pytest.mark.long
 async def test_a_send_fails_with_a_reset_if_the_receiver_dies_mid_message(world):
     a, _ = await world.cluster_of("ab")
     world.network.set_faults(latency=0.1)
@@ -268,6 +282,7 @@ async def test_a_send_fails_with_a_reset_if_the_receiver_dies_mid_message(world)
     await until(lambda: a.statistics().streams == 0)
 
 
+@pytest.mark.long
 async def test_another_member_at_the_recipients_address_rejects_the_message(world):
     a, _ = await world.cluster_of("ab")
     await world.kill("b")
@@ -276,6 +291,7 @@ async def test_another_member_at_the_recipients_address_rejects_the_message(worl
         await a.send_reliable("b", b"x")
 
 
+@pytest.mark.long
 async def test_a_receiver_that_does_not_read_makes_the_sender_wait_until_it_reads(world):
     a, b = await world.cluster_of("ab")
     with b.events(limit=1) as events:
@@ -321,6 +337,7 @@ async def test_a_receiver_that_never_reads_fails_the_send_and_nothing_else(world
             assert (await next_of(later, MessageReceived)).payload == b"goes through"
 
 
+@pytest.mark.long
 async def test_many_reliable_messages_at_once_all_arrive(world):
     a, b, c = await world.cluster_of("abc")
     got = Counter()
@@ -345,6 +362,7 @@ async def test_a_cancelled_send_closes_its_stream(world):
     await until(lambda: b.statistics().streams == 0)
 
 
+@pytest.mark.long
 async def test_a_send_cancelled_before_connecting_leaves_no_connect_attempt(world):
     """A close that happens before the dial task first runs still cancels the dial."""
     a, _ = await world.cluster_of("ab")

@@ -47,6 +47,7 @@ def story(network):
     return [text for _, kind, text in lines if kind == "message" or "MessageReceived" in text]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("wire", ["native", "memberlist"])
 async def test_each_subscription_at_the_start_gets_the_early_messages(gossip_network, wire):
     async with starting_pair(gossip_network, wire=wire) as (a, b):
@@ -60,6 +61,7 @@ async def test_each_subscription_at_the_start_gets_the_early_messages(gossip_net
     assert b.statistics().messages_unread == 0
 
 
+@pytest.mark.long
 async def test_the_story_shows_an_early_message_once_for_all_subscriptions(gossip_network):
     async with starting_pair(gossip_network) as (a, b):
         await send(a, b"1")
@@ -68,6 +70,7 @@ async def test_the_story_shows_an_early_message_once_for_all_subscriptions(gossi
     assert story(gossip_network)[1:] == ["b MessageReceived sender=a stream b'1'"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["closed", "abandoned"])
 async def test_no_early_message_follows_the_end_of_a_subscription(gossip_network, end):
     async with starting_pair(gossip_network) as (a, b):
@@ -83,6 +86,7 @@ async def test_no_early_message_follows_the_end_of_a_subscription(gossip_network
     assert b.statistics().messages_unread == 0
 
 
+@pytest.mark.long
 async def test_a_further_subscription_gets_only_early_messages_and_only_in_time(gossip_network):
     async with starting_pair(gossip_network) as (a, b):
         await send(a, b"1")
@@ -95,6 +99,7 @@ async def test_a_further_subscription_gets_only_early_messages_and_only_in_time(
                 assert await read(b.events()) == []
 
 
+@pytest.mark.long
 async def test_early_messages_neither_use_nor_raise_a_small_limit(gossip_network):
     async with starting_pair(gossip_network) as (a, b):
         await send(a, b"1", b"2", b"3")
@@ -107,6 +112,7 @@ async def test_early_messages_neither_use_nor_raise_a_small_limit(gossip_network
             assert await read(events) == [b"5", Lagged(1)]
 
 
+@pytest.mark.long
 async def test_the_library_neither_takes_nor_hides_an_early_message(gossip_network):
     async with starting_pair(gossip_network) as (a, b):
         with observe_events(b) as observed:
@@ -116,6 +122,7 @@ async def test_the_library_neither_takes_nor_hides_an_early_message(gossip_netwo
             assert await read(observed) == [b"1"]
 
 
+@pytest.mark.long
 async def test_a_start_of_any_length_keeps_its_messages_and_then_drops_them(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         with b._driver.rpc_server.starting():
@@ -137,6 +144,7 @@ async def test_a_start_of_any_length_keeps_its_messages_and_then_drops_them(goss
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("limit", "value"), [("EARLY_MESSAGES_MAX", 2), ("EARLY_BYTES_MAX", 6)])
 async def test_a_message_that_does_not_fit_is_counted(gossip_network, monkeypatch, limit, value):
     monkeypatch.setattr(unread, limit, value)
@@ -146,6 +154,7 @@ async def test_a_message_that_does_not_fit_is_counted(gossip_network, monkeypatc
         assert await read(b.events()) == [b"one", b"two"]
 
 
+@pytest.mark.long
 async def test_datagrams_and_broadcasts_are_not_kept(gossip_network):
     async with starting_pair(gossip_network) as (a, b):
         a.send("b", b"1")
@@ -155,6 +164,7 @@ async def test_datagrams_and_broadcasts_are_not_kept(gossip_network):
         assert b.statistics().messages_unread == 2
 
 
+@pytest.mark.long
 async def test_nothing_is_kept_once_the_program_has_subscribed(gossip_network):
     async with starting_pair(gossip_network) as (a, b):
         b.events().close()
@@ -163,6 +173,7 @@ async def test_nothing_is_kept_once_the_program_has_subscribed(gossip_network):
         assert b.statistics().messages_unread == 1
 
 
+@pytest.mark.long
 async def test_a_member_that_stops_counts_its_kept_messages(gossip_network):
     async with starting_pair(gossip_network) as (a, b):
         await send(a, b"1")
@@ -176,6 +187,7 @@ async def test_a_member_that_ends_without_a_drain_counts_its_kept_messages(gossi
         assert b.statistics().messages_unread == 1
 
 
+@pytest.mark.long
 async def test_the_story_calls_only_a_delivered_message_received(gossip_network):
     async with starting_pair(gossip_network) as (a, b):
         await send(a, b"1")
@@ -233,6 +245,7 @@ async def test_a_greeting_reaches_a_newcomer_that_first_fetches_shared_keys(kind
     assert payload == b"hello"
 
 
+@pytest.mark.long
 async def test_a_subscription_of_the_library_does_not_hide_a_drop(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         with observe_events(b):

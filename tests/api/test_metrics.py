@@ -26,6 +26,7 @@ from trio_gossip_transports import (
 )
 
 
+@pytest.mark.long
 async def test_each_kind_of_trouble_has_a_gauge_an_alert_and_an_entry(gossip_network):
     async with gossip_network.cluster("a") as a:
         gauges = troubles(a)
@@ -82,6 +83,7 @@ async def test_metrics_follow_the_cluster(gossip_network):
         assert len(found) >= 60
 
 
+@pytest.mark.long
 async def test_call_durations_include_calls_that_are_cancelled(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
 
@@ -97,6 +99,7 @@ async def test_call_durations_include_calls_that_are_cancelled(gossip_network):
     assert [found["question_duration_seconds_bucket", each] for each in bounds] == [0, 1, 1, 2, 2]
 
 
+@pytest.mark.long
 async def test_topics_have_metrics_for_messages_gaps_and_the_log(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         with a.subscribe("news", gaps=True) as messages:
@@ -114,6 +117,7 @@ async def test_topics_have_metrics_for_messages_gaps_and_the_log(gossip_network)
     assert subscriber["topic_log_bytes",] == 0
 
 
+@pytest.mark.long
 async def test_topic_messages_count_in_each_subscription_until_read_or_closed(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
 
@@ -225,6 +229,7 @@ async def test_statistics_are_plain_json_with_one_call(gossip_network):
         assert found["engine"]["active"] == 1
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 def test_a_blocking_member_reports_metrics_until_it_is_closed():
     with start_member("a", "127.0.0.1:0") as a:
@@ -237,6 +242,7 @@ def shared_ratio(cluster):
     return samples(generate_latest(registered(cluster)).decode())["shared_used_ratio",]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "limit",
     [
@@ -258,6 +264,7 @@ async def test_the_shared_ratio_reaches_one_at_each_limit(gossip_network, limit)
         assert shared_ratio(a) == 0.75
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("limit", [{"state_bytes_max": 400}, {"state_owner_bytes_max": 400}])
 async def test_the_shared_ratio_is_one_while_a_refused_write_does_not_fit(gossip_network, limit):
     async with gossip_network.cluster("a", **limit) as a:
@@ -269,6 +276,7 @@ async def test_the_shared_ratio_is_one_while_a_refused_write_does_not_fit(gossip
         assert shared_ratio(a) == 0.9
 
 
+@pytest.mark.long
 async def test_the_shared_ratio_ignores_a_quota_that_was_not_set(gossip_network):
     async with gossip_network.cluster("a") as a:
         a.shared.set("key", b"")

@@ -41,6 +41,7 @@ async def test_a_rejection_by_the_admit_hook_is_reported_to_the_joiner(world):
     assert names_of(a) == ["a", "c"]
 
 
+@pytest.mark.long
 async def test_a_joiners_admit_hook_may_reject_the_seed(world):
     await world.start("a")
     b = await world.start("b", admit=lambda member: member.name != "a")
@@ -49,6 +50,7 @@ async def test_a_joiners_admit_hook_may_reject_the_seed(world):
     assert names_of(b) == ["b"]
 
 
+@pytest.mark.long
 async def test_rejecting_a_member_other_than_the_seed_does_not_fail_the_join(world):
     await world.cluster_of("ac")
     b = await world.start("b", admit=lambda member: member.name != "c")
@@ -58,6 +60,7 @@ async def test_rejecting_a_member_other_than_the_seed_does_not_fail_the_join(wor
     assert names_of(b) == ["a", "b"]
 
 
+@pytest.mark.long
 async def test_the_admit_hook_is_called_again_when_a_member_changes(world):
     a = await world.start("a", admit=lambda member: member.meta != b"bad")
     b = await world.start("b")
@@ -70,6 +73,7 @@ async def test_the_admit_hook_is_called_again_when_a_member_changes(world):
     assert a.member("b").meta == b"good"
 
 
+@pytest.mark.long
 async def test_incompatible_versions_are_rejected_with_an_explanation(world):
     a = await world.start("a", versions=Versions(user_min=2, user_max=3, user=3))
     b = await world.start("b", versions=Versions(user_min=1, user_max=1, user=1))
@@ -85,6 +89,7 @@ async def test_incompatible_versions_are_rejected_with_an_explanation(world):
     assert names_of(a) == ["a", "c"]
 
 
+@pytest.mark.long
 async def test_addresses_not_in_the_allowed_networks_are_refused(world):
     a = await world.start("a", allowed_networks=("10.0.0.0/24",))
     stranger = await world.start("x", host="10.0.1.1")
@@ -115,6 +120,7 @@ async def test_a_full_table_rejects_new_members_and_keeps_existing_members(world
     assert state_at(a, "b") is MemberState.ALIVE
 
 
+@pytest.mark.long
 async def test_a_join_reports_one_seeds_refusal_and_succeeds_through_another(world):
     await world.start("a")
     await world.start("c", admit=lambda member: False)

@@ -98,6 +98,7 @@ async def test_a_process_restarted_after_detection_is_alive_within_two_seconds(w
     await alive_everywhere_at([a, c, d, again], "b", address_of("b", port))
 
 
+@pytest.mark.long
 async def test_a_process_that_left_and_starts_elsewhere_is_alive_within_two_seconds(world):
     a, b, c = await world.cluster_of("abc")
     await b.leave()
@@ -171,6 +172,7 @@ async def test_a_duplicate_name_on_the_same_host_does_not_replace_the_first_memb
     assert a.member("b").address == b.local.address
 
 
+@pytest.mark.long
 async def test_a_leave_by_a_duplicate_does_not_mark_the_original_as_left(world):
     a, _ = await world.cluster_of("ab")
     twin = await world.start("twin", host="10.0.7.7", config=config_of("b", incarnation=1001))

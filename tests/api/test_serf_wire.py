@@ -27,6 +27,7 @@ async def handler(question):
     return question.payload + question.sender.encode()[-1:]
 
 
+@pytest.mark.long
 async def test_a_member_has_the_versions_and_tag_encoding_of_a_serf_agent(clusters):
     assert clusters[0].member(NAMES[1]).versions == bytes((1, 5, 2, 2, 5, 4))
     assert clusters[0].member(NAMES[1]).meta == b"\xff\x80", "no tags must encode as an empty map"
@@ -81,6 +82,7 @@ async def test_ask_ask_all_and_ask_any_return_responses(clusters):
     assert await one.ask_any("role=web", "load", b"d", wait=True) == b"d1"
 
 
+@pytest.mark.long
 async def test_identical_concurrent_calls_share_one_query(clusters):
     clusters[0].answers("load")(handler)
     clock = clusters[1]._driver.engine._components.requests.find(SERF_SERVICE).queries._clock
@@ -179,6 +181,7 @@ async def test_broadcasts_over_the_rate_limit_are_rejected_until_retry_after(clu
     clusters[0].broadcast(b"again")
 
 
+@pytest.mark.long
 async def test_features_and_sizes_unsupported_on_serfs_wire_raise_at_the_call(clusters):
     one = clusters[0]
     with pytest.raises(LocalProtocolError, match="serf's wire has no state"):
@@ -219,6 +222,7 @@ async def test_a_join_during_a_leave_keeps_the_member_alive(gossip_network, clus
     assert clusters[0].member(NAMES[1]).state == "alive"
 
 
+@pytest.mark.long
 async def test_a_false_leave_is_refuted_to_its_sender_in_a_two_member_cluster(gossip_network):
     async with gossip_network.clusters(*NAMES[:2], wire="serf") as (one, other):
         driver = one._driver

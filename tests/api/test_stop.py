@@ -174,6 +174,7 @@ async def find_late_waits(scene, *, owner, how, names, begin, is_cut=False):
     return late
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["ends", "fails"])
 @pytest.mark.parametrize("owner", ["job", "handler"])
 @pytest.mark.parametrize("moment", ["before the stop", "at the stop", "after the wake-up"])
@@ -189,7 +190,7 @@ async def test_every_wait_ends_soon_after_the_stop(scene, moment, owner, how):
     assert await find_late_waits(scene, owner=owner, how=how, names=WAITS, begin=begin) == []
 
 
-@pytest.mark.history(12, quick=2)
+@pytest.mark.history(12, quick=0)
 async def test_waits_end_however_far_they_have_got(scene, gossip_seed):
     rng = random.Random(gossip_seed)
 
@@ -208,6 +209,7 @@ async def test_waits_end_however_far_they_have_got(scene, gossip_seed):
     assert late == []
 
 
+@pytest.mark.long
 async def test_a_join_that_waits_for_dns_ends_too(scene, monkeypatch):
     monkeypatch.setitem(WAITS, "lookup", lambda a: a.join(["slow.example"]))
     begin = trio.lowlevel.checkpoint
@@ -215,6 +217,7 @@ async def test_a_join_that_waits_for_dns_ends_too(scene, monkeypatch):
     assert late == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("owner", ["job", "handler"])
 async def test_a_cleanup_that_waits_for_something_else_is_awaited(scene, owner):
     cleaned = trio.Event()
@@ -228,6 +231,7 @@ async def test_a_cleanup_that_waits_for_something_else_is_awaited(scene, owner):
     assert cleaned.is_set()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("owner", ["job", "handler"])
 @pytest.mark.parametrize("name", ["Cluster.events", "Cluster.wait_member", "Cluster.ask"])
 async def test_a_failed_transport_cancels_the_block_despite_a_slow_cleanup(
@@ -245,6 +249,7 @@ async def test_a_failed_transport_cancels_the_block_despite_a_slow_cleanup(
     assert "while its block was being cancelled" not in caplog.text
 
 
+@pytest.mark.long
 async def test_a_block_that_has_caught_the_error_of_a_turn_is_not_cancelled_silently(scene):
     def interrupted(now):
         raise MemoryError
@@ -260,6 +265,7 @@ async def test_a_block_that_has_caught_the_error_of_a_turn_is_not_cancelled_sile
         await program()
 
 
+@pytest.mark.long
 async def test_a_stop_without_a_slow_cleanup_does_not_wait_for_the_timer(scene, monkeypatch):
     monkeypatch.setattr("trio_gossip._runtime.stop_timer.WAKE_SECONDS", HANG_SECONDS)
     with trio.move_on_after(HANG_SECONDS) as patience:
@@ -268,6 +274,7 @@ async def test_a_stop_without_a_slow_cleanup_does_not_wait_for_the_timer(scene, 
     assert not patience.cancel_called
 
 
+@pytest.mark.long
 async def test_a_slow_cleanup_is_not_blamed_on_a_thread(scene, caplog):
     async with scene.member():
         await scene.start_shielded("job", trio.sleep_forever)
@@ -275,12 +282,14 @@ async def test_a_slow_cleanup_is_not_blamed_on_a_thread(scene, caplog):
     assert "thread" not in caplog.text
 
 
+@pytest.mark.long
 async def test_a_job_that_is_stuck_in_a_thread_gets_the_advice_for_threads(scene, caplog):
     async with scene.member() as a:
         a._driver.jobs.reports.stuck("work", is_in_thread=True)
     assert "still runs; a thread must check current_job()" in caplog.text
 
 
+@pytest.mark.long
 async def test_a_failed_member_stops_retrying_its_seeds_during_a_slow_cleanup(scene):
     async def program():
         async with scene.member() as a:
@@ -295,6 +304,7 @@ async def test_a_failed_member_stops_retrying_its_seeds_during_a_slow_cleanup(sc
     assert scene.transport.late_lookups == 0
 
 
+@pytest.mark.long
 async def test_a_failed_member_without_a_block_stops_retrying_its_seeds_too(scene):
     async def serve(task_status):
         with pytest.raises(OSError, match="network is down"):
@@ -309,6 +319,7 @@ async def test_a_failed_member_without_a_block_stops_retrying_its_seeds_too(scen
     assert scene.transport.late_lookups == 0
 
 
+@pytest.mark.long
 async def test_serve_cluster_raises_the_bare_error_after_the_program_has_cancelled_it(
     scene, caplog
 ):
@@ -325,12 +336,14 @@ async def test_serve_cluster_raises_the_bare_error_after_the_program_has_cancell
     assert "the member crashed while" in caplog.text
 
 
+@pytest.mark.long
 async def test_a_stopped_member_does_not_promise_to_offer_a_job_again(scene, caplog):
     async with scene.member() as a:
         await scene.start_shielded("job", lambda: a.wait_member("nobody"))
     assert "the job 'work' raised an error after its member had stopped" in caplog.text
 
 
+@pytest.mark.long
 async def test_a_running_member_does_not_blame_the_error_of_a_job_on_a_stop(scene, caplog):
     async def fail():
         raise ValueError("no")
@@ -348,6 +361,7 @@ async def test_a_member_can_be_cancelled_before_it_has_started(scene):
     assert scope.cancelled_caught
 
 
+@pytest.mark.long
 async def test_a_task_of_the_member_that_outlives_its_nursery_opens_no_connection(scene):
     """The search for the cluster has a nursery of its own, and may be about to ask its peers."""
     async with scene.member() as a:
@@ -358,7 +372,7 @@ async def test_a_task_of_the_member_that_outlives_its_nursery_opens_no_connectio
         await first_join(a, ["10.0.0.2"])
 
 
-@pytest.mark.history(6, quick=1)
+@pytest.mark.history(6, quick=0)
 def test_calls_that_begin_while_a_member_is_cancelled_raise_only_its_own_errors(gossip_seed):
     async def wait(name, member, steps):
         for _ in range(steps):

@@ -37,6 +37,7 @@ def test_malformed_tag_metadata_decodes_to_no_tags(meta):
     assert unpack_tags(meta) == {}
 
 
+@pytest.mark.long
 async def test_members_are_found_by_their_tags(gossip_network):
     async with (
         gossip_network.clusters("a", tags={"role": "worker", "zone": "x"}) as (a,),

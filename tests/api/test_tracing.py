@@ -152,12 +152,14 @@ async def test_a_declared_error_is_an_error_of_neither_span(members, spans):
     assert not spans.errors()
 
 
+@pytest.mark.long
 async def test_a_call_that_reaches_no_member_has_a_client_span(members, spans):
     with pytest.raises(QuestionRefusedError):
         await members[0].ask_any("role=none", "work")
     assert spans.errors() == {"client work": "trio_gossip.QuestionRefusedError"}
 
 
+@pytest.mark.long
 def test_a_starting_owner_without_the_handler_leaves_no_error(spans):
     async def scene():
         async with open_member("b") as b, open_member("a", join=["b"]) as a:
@@ -197,6 +199,7 @@ async def test_interleaved_requests_of_any_size_keep_their_own_contexts(members,
     assert spans.paths() == ["client work > server work > inner"] * len(sizes)
 
 
+@pytest.mark.long
 async def test_a_suppressed_call_does_not_get_the_context_of_a_refused_one(members, spans):
     a = members[0]
     with with_baggage("user", "ann"), pytest.raises(QuestionRefusedError):
@@ -207,6 +210,7 @@ async def test_a_suppressed_call_does_not_get_the_context_of_a_refused_one(membe
     assert spans.paths() == ["client unknown", "server work > inner"]
 
 
+@pytest.mark.long
 async def test_calls_are_traced_without_the_private_key_for_suppression(
     members, spans, monkeypatch
 ):
@@ -215,6 +219,7 @@ async def test_calls_are_traced_without_the_private_key_for_suppression(
     assert "client work > server work > inner" in spans.paths()
 
 
+@pytest.mark.long
 async def test_a_call_does_not_get_the_context_of_a_refused_one(members, spans, monkeypatch):
     a = members[0]
     with with_baggage("user", "ann"), pytest.raises(QuestionRefusedError):
@@ -235,6 +240,7 @@ async def test_a_long_field_is_dropped_and_counted(members, spans, monkeypatch):
     assert counter(members[0], "ask_context_dropped") == 1
 
 
+@pytest.mark.long
 async def test_a_server_ignores_and_counts_a_long_context(members, spans, monkeypatch):
     a, b, _ = members
     padded = lambda *args: encode_context(*args) + bytes(CONTEXT_BYTES_MAX)  # noqa: E731
@@ -252,6 +258,7 @@ def test_the_encoding_of_a_context():
     assert decode_context(259, data) == decode_context(258, b"") == {}
 
 
+@pytest.mark.long
 async def test_a_member_without_the_capability_gets_no_context(gossip_network, spans, monkeypatch):
     monkeypatch.setattr(RpcServer, "capabilities", 0)
     async with gossip_network.clusters("a", "b") as (a, b):
@@ -287,6 +294,7 @@ async def test_uninstrument_ends_open_spans_and_starts_no_more(members, spans):
     assert not TrioGossipInstrumentor().is_instrumented_by_opentelemetry
 
 
+@pytest.mark.long
 async def test_a_second_instrument_keeps_the_provider(members, spans, caplog):
     TrioGossipInstrumentor().instrument(skip_dep_check=True)
     await members[0].ask("b", "sleep", b"0")
@@ -314,6 +322,7 @@ async def test_a_failed_run_has_the_error_status(members, spans, seconds, error)
     assert spans.errors() == {"job migrate": error}
 
 
+@pytest.mark.long
 async def test_a_run_that_is_stopped_has_no_error(gossip_network, spans):
     async with gossip_network.clusters("a") as (a,):
         a.add_every("lead", 20, trio.sleep_forever)

@@ -15,6 +15,7 @@ MODES = [
 ]
 
 
+@pytest.mark.long
 async def test_an_ignored_setting_is_logged_once_with_the_one_that_applies(gossip_network, caplog):
     async with gossip_network.clusters("a", probe_interval=2, drain_timeout=20):
         await gossip_network.run_for(100)

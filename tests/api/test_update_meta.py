@@ -8,6 +8,7 @@ TAGS = {"role": "cache"}
 WARNING = "erased this member's tags"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("meta", [b"other", b""])
 async def test_erasing_the_tags_warns_once(gossip_network, caplog, meta):
     async with gossip_network.clusters("a", tags=TAGS) as (a,):

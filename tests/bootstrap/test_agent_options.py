@@ -142,6 +142,7 @@ async def test_a_snapshot_finds_the_cluster_without_a_seed(tmp_path):
                 assert (await c.wait_member("a")).address == a.local.address
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("option", ["snapshot", "control"])
 async def test_the_snapshot_and_a_monitor_do_not_count_as_readers_of_messages(
     socket_folder, option
@@ -159,6 +160,7 @@ async def test_the_snapshot_and_a_monitor_do_not_count_as_readers_of_messages(
             assert not subscriptions.has_room()
 
 
+@pytest.mark.long
 async def test_the_leave_command_ends_the_membership_but_not_the_program(socket_folder):
     path = socket_folder / "b.sock"
     async with (
@@ -173,6 +175,7 @@ async def test_the_leave_command_ends_the_membership_but_not_the_program(socket_
     assert not path.exists()
 
 
+@pytest.mark.long
 async def test_each_worker_on_a_host_has_its_own_control_socket(socket_folder, monkeypatch):
     monkeypatch.setattr(locations, "folders", lambda: [socket_folder / "s"])
     async with AsyncExitStack() as stack:

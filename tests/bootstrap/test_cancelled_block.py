@@ -86,6 +86,7 @@ async def watch_the_end(a, block, end):
     return None
 
 
+@pytest.mark.long
 @ENDS
 @pytest.mark.sockets
 async def test_the_others_see_how_a_block_ended(end, expected):
@@ -94,12 +95,14 @@ async def test_the_others_see_how_a_block_ended(end, expected):
         assert await watch_the_end(a, block, end) is expected
 
 
+@pytest.mark.long
 @ENDS
 async def test_the_kit_shows_the_same_end(gossip_network, end, expected):
     async with gossip_network.clusters("a") as (a,):
         assert await watch_the_end(a, open_member("b", join=["a"]), end) is expected
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", [cancel_while_waiting, raise_while_cancelled])
 async def test_a_paused_member_fails_when_its_block_is_interrupted(gossip_network, end):
     async def pause_and_end(scope):
@@ -124,6 +127,7 @@ async def test_the_leave_does_not_hide_the_error_that_stopped_a_member():
         await run()
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 async def test_an_interrupted_block_ends_if_its_leave_raises_an_error_after_the_drain(monkeypatch):
     has_begun = trio.Event()
@@ -195,6 +199,7 @@ async def cancel_during_a_call(block, during_drain):
     return scope.cancelled_caught
 
 
+@pytest.mark.long
 async def test_a_crash_during_the_drain_of_a_cancelled_block_is_raised():
     transport = Fragile()
     block = open_member("a", transport=transport.open)
@@ -203,6 +208,7 @@ async def test_a_crash_during_the_drain_of_a_cancelled_block_is_raised():
     assert transport.is_closed
 
 
+@pytest.mark.long
 async def test_a_cancelled_block_without_a_crash_ends_quietly(caplog):
     transport = Fragile()
     assert await cancel_during_a_call(open_member("a", transport=transport.open), lambda: None)
@@ -210,6 +216,7 @@ async def test_a_cancelled_block_without_a_crash_ends_quietly(caplog):
     assert "crashed" not in caplog.text
 
 
+@pytest.mark.long
 async def test_a_crash_is_logged_if_the_program_closes_the_transport_in_a_cancelled_scope(caplog):
     transport = Fragile()
 

@@ -137,6 +137,7 @@ async def test_every_task_of_a_busy_member_is_protected(kind, tmp_path, socket_f
         assert any(f".{part}." in name for name in protected), f"no task of {part} has run"
 
 
+@pytest.mark.long
 async def test_the_task_of_serve_cluster_is_protected():
     async with await open_socket_transport("127.0.0.1", 0) as transport:
         with watching_tasks() as (_, unprotected):
@@ -199,6 +200,7 @@ async def in_the_program(_a, _b, press):
     press()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("interrupt", "expected"),
     [

@@ -52,6 +52,7 @@ def resolved(**explicit):
 # -- env=True ---------------------------------------------------------------------------
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 async def test_one_line_opens_an_encrypted_member_that_joins_its_seed(export):
     async with open_member("seed", HERE, cluster="shop", keyring=Keyring([ONE]), **QUICK) as seed:
@@ -90,6 +91,7 @@ async def test_a_config_keeps_its_own_values_and_takes_the_others_from_variables
         assert member.config == Config.lan(name="a", cluster="shop", leave_linger=0, helpers=1)
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 async def test_placeholders_are_filled_in_and_default_names_differ(export):
     export(NAME="web-{pid}@{host}")
@@ -102,6 +104,7 @@ async def test_placeholders_are_filled_in_and_default_names_differ(export):
         assert first.local.name != second.local.name
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 def test_start_member_returns_one_unnamed_member_for_each_cluster_and_warns_once(export, caplog):
     export(BIND=HERE, KEY=ONE.text, SEEDS="a")

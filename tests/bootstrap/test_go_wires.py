@@ -56,6 +56,7 @@ async def test_workers_on_fallback_ports_reject_joins_from_unknown_members(set_d
             assert a.member("x") is None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("wire", ["native", "memberlist"])
 async def test_accept_joins_false_admits_known_members_and_rejects_others(gossip_network, wire):
     async with (

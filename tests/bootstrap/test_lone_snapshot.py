@@ -1,8 +1,11 @@
 """The snapshot of a member that has lost all of its peers."""
 
+import pytest
+
 from trio_gossip._bootstrap.snapshot import Snapshot
 
 
+@pytest.mark.long
 async def test_a_member_that_is_cut_off_for_long_keeps_its_peers_in_the_file(
     gossip_network, tmp_path
 ):

@@ -193,6 +193,7 @@ async def test_a_plain_function_is_an_error_and_its_transport_is_closed(opener):
     assert opener.closed == ["a"]
 
 
+@pytest.mark.long
 async def test_a_lambda_may_return_a_coroutine(opener):
     await enter(transport=lambda: opener.open("a"))
     assert opener.closed == ["a"]
@@ -244,6 +245,7 @@ async def test_the_variable_of_bind_is_ignored_with_a_warning(opener, value, mon
     assert warning.startswith("TRIO_GOSSIP_BIND is ignored, because the transport")
 
 
+@pytest.mark.long
 def test_bind_in_the_file_is_ignored_with_a_warning(opener, tmp_path, monkeypatch, caplog):
     (path := tmp_path / "gossip.toml").write_text('bind = "127.0.0.1:9000"')
     monkeypatch.setenv("TRIO_GOSSIP_CONFIG", str(path))
@@ -269,6 +271,7 @@ def test_equal_partials_return_the_same_member(opener):
     assert opener.closed == ["a"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("function", "host"), [("same", "b"), ("other", "a")])
 def test_a_different_partial_restarts_the_member(opener, function, host):
     other = opener if function == "same" else Opener()
@@ -293,11 +296,13 @@ def test_adapters_with_one_name_and_equal_partials_share_a_member(opener):
 REAL = partial(open_socket_transport, "127.0.0.1", 0)
 
 
+@pytest.mark.long
 async def test_the_kit_replaces_the_transport(gossip_network):
     async with open_member("a", transport=REAL) as a, open_member("b", transport=REAL, join="a"):
         assert (await a.wait_member("b")).address == Address("b", 7946)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("seeds", "count"), [([], 1), (["web:7946"], 2)])
 async def test_members_of_a_simulated_host_meet_only_through_seeds(gossip_network, seeds, count):
     members = []
@@ -369,6 +374,7 @@ async def test_a_transport_that_cannot_be_entered_is_closed():
     assert transport.steps == ["entered", "closed"]
 
 
+@pytest.mark.long
 async def test_a_transport_sees_the_error_of_the_block_and_may_handle_it():
     transport = Managed(handles_errors=True)
     async with open_member("a", transport=transport.open, **QUICK):

@@ -10,6 +10,7 @@ VARIABLE = "TRIO_GOSSIP_QUORUM"
 ON_LOOPBACK = {"bind": "127.0.0.1:0", "profile": "local", "leave_linger": 0.0}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("text", "hosts"), [("a", ("a",)), (" a , b,c, ", ("a", "b", "c")), ("", ()), ('""', ())]
 )

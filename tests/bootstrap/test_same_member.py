@@ -22,6 +22,7 @@ def test_equal_keys_return_the_same_member_before_and_after_a_rotation():
                 assert again is first
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "other", [Keyring([NEW]), Keyring([NEW, OLD]), Keyring([OLD, NEW], grace=0.0), None]
 )

@@ -27,6 +27,7 @@ def behind_slow_dns(gossip_network):
     return start
 
 
+@pytest.mark.long
 async def test_a_slow_join_continues_in_the_background_and_jobs_wait_for_it(behind_slow_dns):
     seen = []
 
@@ -40,6 +41,7 @@ async def test_a_slow_join_continues_in_the_background_and_jobs_wait_for_it(behi
     assert seen == [2]
 
 
+@pytest.mark.long
 async def test_a_late_refusal_is_logged(behind_slow_dns, caplog):
     async with behind_slow_dns(cluster="bank"):
         await trio.sleep(LOOKUP_SECONDS)
@@ -47,6 +49,7 @@ async def test_a_late_refusal_is_logged(behind_slow_dns, caplog):
     assert "belongs to the cluster 'shop'" in error.getMessage()
 
 
+@pytest.mark.long
 async def test_a_late_seed_lookup_does_not_rejoin_a_member_that_left(behind_slow_dns):
     async with behind_slow_dns() as (seed, member):
         await member.leave()
@@ -86,6 +89,7 @@ async def test_a_silent_local_member_and_a_silent_seed_share_one_timeout(
             assert trio.current_time() - began[0] <= 2
 
 
+@pytest.mark.long
 async def test_a_script_that_publishes_and_exits_waits_for_its_join(behind_slow_dns, caplog):
     async with behind_slow_dns() as (seed, script):
         with seed.subscribe("news") as messages:

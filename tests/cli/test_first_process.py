@@ -58,6 +58,7 @@ main()
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("name", "code"), [("SIGTERM", 143), ("SIGHUP", 129), ("SIGINT", 130)])
 def test_a_signal_during_imports_terminates_pid_1(name, code):
     assert run_first(EARLY, "agent", "--bind", "127.0.0.1:0", name).returncode == code

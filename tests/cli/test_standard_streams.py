@@ -48,6 +48,7 @@ def open_reader(path):
     return open(descriptor, "rb")
 
 
+@pytest.mark.long
 def test_lines_dropped_on_overflow_are_replaced_by_their_count(pipe):
     _, reader, writer = pipe
     output = NonblockingOutput(writer)

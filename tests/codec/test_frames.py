@@ -14,6 +14,7 @@ FRAMES = [frame for frame, _ in vectors.FRAMES]
 STREAM = bytes.fromhex("".join(code for _, code in vectors.FRAMES))
 
 
+@pytest.mark.long
 def test_all_frames_decode_from_chunks_of_any_size():
     for size in range(1, len(STREAM) + 1):
         decoder = FrameDecoder()

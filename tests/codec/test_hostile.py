@@ -43,6 +43,7 @@ def test_no_single_byte_change_in_a_packet_crashes_the_decoder(packet):
             packet_outcome(packet[:at] + bytes((byte,)) + packet[at + 1 :])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("stream", STREAMS, ids=bytes.hex)
 def test_no_single_byte_change_in_a_frame_crashes_the_decoder(stream):
     for at in range(len(stream)):
@@ -50,6 +51,7 @@ def test_no_single_byte_change_in_a_frame_crashes_the_decoder(stream):
             stream_outcome(stream[:at] + bytes((byte,)) + stream[at + 1 :])
 
 
+@pytest.mark.long
 def test_a_single_byte_change_in_a_trial_is_rejected_or_changes_its_value():
     good = trial_untrusted(vectors.TRIAL)
     for at in range(len(vectors.TRIAL)):
@@ -320,6 +322,7 @@ def test_the_probe_fast_path_encodes_the_same_bytes_as_cbor2(number, name):
         assert codec.encode(ack) == dumps([2, number, payload, summary])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("message", STEADY_STATE, ids=lambda message: type(message).__name__)
 def test_the_probe_fast_path_agrees_with_the_general_decoder(message):
     good = codec.encode(message)

@@ -192,6 +192,7 @@ def test_a_compound_packet_is_limited_to_255_parts():
     assert taken == COMPOUND_PARTS_MAX == 255
 
 
+@pytest.mark.long
 def test_a_stream_decoder_has_no_backlog_after_a_deferred_error():
     reader = CODEC.stream_decoder(accepted=True)
     opening = b"\x08\x81\xaaUserMsgLen\xce\0\xff\xff\xff"

@@ -84,6 +84,7 @@ def test_an_ipv4_mapped_address_is_reencoded_in_its_original_form():
     assert CODEC.encode(read) == mapped
 
 
+@pytest.mark.long
 def test_a_table_is_decoded_when_split_at_any_byte():
     records = [Record(f"m{number}", HERE, b"x", VERSIONS, 5, 0) for number in range(3)]
     frames = [SyncOpen("", HERE, joining=True, count=3), SyncMembers(records), SyncEnd(3)]

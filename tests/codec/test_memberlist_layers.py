@@ -92,6 +92,7 @@ def test_a_first_code_that_repeats_the_previous_entry_is_rejected():
         expand((first_free_code | end_code << 9).to_bytes(3, "little"), 100)
 
 
+@pytest.mark.long
 def test_data_without_clear_codes_does_not_grow_a_full_code_table():
     expander = Expander()
     expander.feed(bytes(6000))  # enough codes to fill the table

@@ -62,6 +62,7 @@ def test_lzw_matches_the_go_implementation(plain, packed):
     assert expand(bytes.fromhex(packed), 100).hex() == plain
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("letters", [1, 2, 5, 256])
 def test_lzw_round_trips_when_fed_and_read_in_chunks(letters):
     rng = random.Random(letters)
@@ -134,6 +135,7 @@ def test_a_malformed_stream_is_rejected_with_a_reason(data, reason):
     assert error.value.reason == reason
 
 
+@pytest.mark.long
 def test_a_compressed_stream_over_the_expansion_limit_is_rejected(monkeypatch):
     monkeypatch.setattr(streams, "EXPANDED_MAX", 10 * SLICE_BYTES)
     opening = CODEC.encode_frame(MessageOpen("", "me", 2**32 - 1))
@@ -152,6 +154,7 @@ def test_unwanted_state_is_read_to_its_end_without_being_expanded(monkeypatch, s
     assert read_all(packed[:-1], size)[0] == found[:-1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("pack", [bytes, compressed])
 def test_only_serf_keeps_the_state_after_a_table(pack):
     state = b"state" * SLICE_BYTES

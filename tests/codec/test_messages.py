@@ -118,6 +118,7 @@ def test_a_frame_round_trips(kind, data):
     assert decoder.buffered == 0
 
 
+@pytest.mark.long
 @given(strategies.full_chunks)
 @settings(max_examples=10)
 def test_a_full_chunk_of_members_fits_the_frame_size_limit(frame):
@@ -132,6 +133,7 @@ def test_an_address_round_trips(address):
     assert read_address(pack_address(address)) == address
 
 
+@pytest.mark.long
 def test_decoded_alive_claims_of_a_thousand_members_are_cached():
     def packets(incarnation):
         for number in range(1000):

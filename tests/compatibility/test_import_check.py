@@ -42,6 +42,7 @@ def test_a_child_that_starts_beside_todays_code_imports_the_release(release):
     assert done.stdout == "released trio_gossip\nreleased trio_gossip_transports\n"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("package", PACKAGES)
 def test_a_child_exits_if_todays_package_is_first_on_its_path(release, package):
     today = ROOT / package
@@ -51,6 +52,7 @@ def test_a_child_exits_if_todays_package_is_first_on_its_path(release, package):
     assert f"must come from {release}, but Python found {today}" in done.stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("package", PACKAGES)
 def test_a_child_exits_if_the_release_lacks_a_package(release, package):
     missing = release / package

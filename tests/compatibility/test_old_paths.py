@@ -140,6 +140,7 @@ def test_annotations_of_public_classes_can_be_resolved():
     assert typing.get_type_hints(Config).keys() == attrs.fields_dict(Config).keys()
 
 
+@pytest.mark.long
 def test_no_logger_has_a_private_name():
     for path in project_files(ROOT / "trio_gossip", ".py") + project_files(
         ROOT / "transports", ".py"

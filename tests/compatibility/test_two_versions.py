@@ -39,6 +39,7 @@ def cluster(members):
     return members
 
 
+@pytest.mark.long
 def test_members_that_join_through_the_other_version_see_all_members(cluster):
     assert cluster.names == ["old-1", "old-2", "old-3", "new-1", "new-2", "new-3"]
     cluster.all_count_each_other()

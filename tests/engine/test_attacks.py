@@ -40,6 +40,7 @@ def packets(world, seconds):
     return sum(process.packets_sent for process in world.processes.values()) - before
 
 
+@pytest.mark.long
 def test_conflicting_forged_addresses_do_not_cause_a_packet_loop():
     """Two forged packets must not keep two healthy members busy indefinitely."""
     world = cluster("x", "y")
@@ -126,6 +127,7 @@ def test_an_address_stays_known_after_other_names_claim_and_release_it():
     assert not table.knows_address(shared)
 
 
+@pytest.mark.long
 def test_responses_to_one_packet_are_bounded_and_piggyback_updates_once():
     """Without a limit, one packet with a spoofed source causes 131 KB and 433 ms of work."""
     bench = Bench()
@@ -143,6 +145,7 @@ def test_responses_to_one_packet_are_bounded_and_piggyback_updates_once():
     assert bench.engine.local.incarnation <= 10 + ANSWERS_MAX
 
 
+@pytest.mark.long
 def test_many_due_timers_are_handled_over_several_turns():
     bench = Bench()
     for number in range(300):
@@ -211,7 +214,7 @@ def test_a_first_hand_claim_over_the_jump_limit_causes_no_request_loop():
     assert active(world, "x") == {"x", "v"}
 
 
-@pytest.mark.history(150, quick=20)
+@pytest.mark.history(150, quick=0)
 def test_traffic_settles_after_random_forged_messages(gossip_seed):
     """Search at random for pairs of responses that trigger each other endlessly."""
     rng = random.Random(f"rest {gossip_seed}")
@@ -281,7 +284,7 @@ def outage(world, rng):
             world.join(name, "x" if what == "restart" else "v")
 
 
-@pytest.mark.history(60, quick=10)
+@pytest.mark.history(60, quick=0)
 def test_a_live_member_recovers_from_random_forged_claims(gossip_seed):
     """This also holds if peers have only a tombstone for the member, or have forgotten it."""
     rng = random.Random(f"back {gossip_seed}")
@@ -292,6 +295,7 @@ def test_a_live_member_recovers_from_random_forged_claims(gossip_seed):
     assert world.run_until(world.agree, 60.0)
 
 
+@pytest.mark.long
 def test_packets_from_unknown_peers_are_rate_limited_without_blocking_members():
     """Decoding such a packet can take up to 0.4 ms.
 
@@ -318,6 +322,7 @@ def delivered(world, name):
     return [event.payload for event in world.processes[name].seen(MessageReceived)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("refuted", [0, 3])
 @pytest.mark.parametrize("counter", [2, 1024, JUMP_MAX])
 def test_a_forged_broadcast_does_not_block_the_origins_later_broadcasts(counter, refuted):
@@ -414,6 +419,7 @@ def test_a_forged_broadcast_does_not_revive_a_leaving_member():
     assert not bench.messages(Alive, to=address_of("b"))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("refuted", [0, 3])
 def test_a_forged_announcement_does_not_block_the_origins_later_broadcasts(refuted):
     """No peer relays such an announcement, so gossip alone never shows it to its alleged origin."""

@@ -43,6 +43,7 @@ def batches(bench):
     return [list(run) for _, run in groupby(updates, lambda sent: (sent.address, sent.at))]
 
 
+@pytest.mark.long
 def test_a_backlog_is_sent_in_batches_with_the_usual_number_of_copies():
     bench = resting()
     payloads = queue_updates(bench, 500)

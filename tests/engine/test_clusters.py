@@ -19,6 +19,7 @@ from trio_gossip._model.members import MemberState
 from trio_gossip.testing import Simulation
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("profile", ["lan", "wan", "local"])
 def test_nacks_arrive_in_time_with_each_presets_defaults(profile):
     world = Simulation(1)
@@ -35,6 +36,7 @@ def test_nacks_arrive_in_time_with_each_presets_defaults(profile):
         assert failed.health_score == 0, "timely nacks must prevent a health penalty"
 
 
+@pytest.mark.long
 def test_the_cluster_converges_after_a_mass_restart_with_lower_incarnations():
     """All members restart together, some below the incarnation at which they were declared dead."""
     names = [f"n{number}" for number in range(8)]
@@ -48,7 +50,7 @@ def test_the_cluster_converges_after_a_mass_restart_with_lower_incarnations():
     assert world.run_until(world.agree, 5.0)
 
 
-@pytest.mark.history(5, quick=1)
+@pytest.mark.history(5, quick=0)
 def test_a_split_cluster_heals_automatically(gossip_seed):
     names = [f"n{number}" for number in range(8)]
     world = cluster(*names, seed=gossip_seed)
@@ -75,6 +77,7 @@ def test_rejoin_attempts_to_lost_members_have_a_low_bounded_rate():
     assert 300 < tries < 600, "the whole cluster must send about one packet in ten seconds"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("loss", [0.0, 0.25])
 def test_a_leave_is_acknowledged_and_all_members_see_it_as_a_leave(loss):
     names = [f"n{number}" for number in range(10)]
@@ -128,6 +131,7 @@ def test_a_restarted_pod_at_a_new_address_is_taken_over_within_two_seconds(down)
             assert joined.reason is Reason.TAKEOVER or down > 0.2
 
 
+@pytest.mark.long
 def test_a_live_member_keeps_its_name_and_both_sides_report_the_conflict():
     world = cluster("a", "b", "c")
     holder = world.processes.pop("c")
@@ -141,7 +145,7 @@ def test_a_live_member_keeps_its_name_and_both_sides_report_the_conflict():
     assert [event.other for event in twin.seen(NameConflict)] == [holder.address]
 
 
-@pytest.mark.history(20, quick=3)
+@pytest.mark.history(20, quick=0)
 def test_a_restart_converges_without_waiting_for_the_next_push_pull(gossip_seed):
     """With 8 members, a retransmit limit of 4 would delay one restart in twenty by up to 21 s."""
     world = cluster(*[f"n{number}" for number in range(8)], seed=gossip_seed)
@@ -165,6 +169,7 @@ def test_a_paused_process_declares_no_member_failed():
         assert world.run_until(world.agree, 30.0)
 
 
+@pytest.mark.long
 def test_state_changes_are_distinct_and_report_reasons_and_accusers():
     world = cluster("a", "b", "c", "d", "e")
     world.crash("e")
@@ -200,6 +205,7 @@ def test_a_join_to_several_seeds_reports_a_result_for_each():
     assert picky["exchange_refused_not_admitted"] == 1, "the seed must count the refusal too"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("comes_back", [False, True])
 def test_a_closed_port_triggers_a_probe_unless_the_member_has_restarted(comes_back):
     world = cluster("a", "b", "c", "d", seed=3)
@@ -219,6 +225,7 @@ def test_a_closed_port_triggers_a_probe_unless_the_member_has_restarted(comes_ba
     assert engine.statistics().counters.get("looks", 0) == (not comes_back)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("down", [0.0, 0.005, 0.5, 3.0])
 def test_all_members_see_a_restart_as_a_failure_and_then_a_join(down):
     world = cluster("a", "b", "c", "d", "e")

@@ -55,6 +55,7 @@ def test_half_of_a_broadcasts_copies_are_sent_eagerly_after_a_short_delay():
     assert len(bench.messages(Broadcast)) == 8
 
 
+@pytest.mark.long
 def test_eager_packets_are_rate_limited_with_separate_tokens_for_full_ones():
     bench = Bench(
         eager_burst=2, eager_rate=1.0, eager_full_burst=3, eager_full_rate=2.0, lazy_bytes=65536
@@ -109,6 +110,7 @@ def test_members_that_left_receive_no_gossip():
     assert not [sent for sent in bench.sent if sent.address in map(address_of, ("a", "b"))]
 
 
+@pytest.mark.long
 def test_an_idle_cluster_sends_probes_and_nothing_else():
     world = Simulation(3)
     for name in ("a", "b", "c", "d"):
@@ -184,6 +186,7 @@ def test_the_successor_list_of_a_large_table_is_bounded():
     assert names(found) == ring_order(bench, *many)[:SUCCESSORS_MAX]
 
 
+@pytest.mark.long
 def test_successors_include_new_members_after_a_delay_and_drop_reaped_ones():
     bench = quiet(*MEMBERS)
     bench.receive("x", alive("another"))
@@ -200,6 +203,7 @@ def test_successors_include_new_members_after_a_delay_and_drop_reaped_ones():
     assert "late" not in names(successors(bench.now, any_entry))
 
 
+@pytest.mark.long
 def test_first_copies_are_spread_over_several_members_under_load():
     """Under load, one member must not get all first copies, at a thousand packets a second."""
     bench = quiet(*MEMBERS, eager_burst=1, eager_rate=100.0)
@@ -267,6 +271,7 @@ def test_pace_only_blocks_the_non_eager_levels_that_are_not_selected():
     assert [pace.gap(sent) for sent in range(8)] == [0.0] * 4 + [never, 0.1, never, 0.1]
 
 
+@pytest.mark.long
 def test_later_copies_in_a_small_cluster_do_not_wait_for_the_end_of_a_flood():
     """With two peers, each peer is the successor for several copies.
 

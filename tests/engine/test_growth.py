@@ -47,6 +47,7 @@ def lines_for(make_claim, size):
     return lines
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("claim", CLAIMS)
 def test_a_claim_costs_no_more_in_a_large_table(claim):
     """A walk of the table triples the lines. Cold caches of names and addresses add up to 30 %."""

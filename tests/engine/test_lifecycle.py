@@ -34,6 +34,7 @@ def test_a_member_that_has_left_does_not_announce_a_move():
     assert bench.engine.local == before
 
 
+@pytest.mark.long
 def test_coming_back_cancels_a_leave_that_waits_for_a_service():
     bench = ServiceBench()
     bench.answer("a")

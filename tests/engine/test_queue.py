@@ -97,6 +97,7 @@ def test_the_due_levels_are_those_from_which_a_packet_would_be_filled():
     assert [subject.due_levels(now) for now in (0.125, 0.25)] == [set(), {1, 2}]
 
 
+@pytest.mark.long
 def test_fill_gives_up_on_a_lane_full_of_messages_from_the_recipient():
     lane = Lane(100_000, Drops())
     for number in range(10_000):

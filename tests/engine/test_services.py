@@ -116,6 +116,7 @@ def test_a_request_over_the_size_limit_is_rejected():
     assert responses == [b"ok"]
 
 
+@pytest.mark.long
 def test_pending_requests_are_bounded_and_every_outcome_frees_a_slot():
     bench = ServiceBench()
     exchanges = [send_request(bench, token) for token in range(REQUESTS_MAX)]
@@ -311,6 +312,7 @@ def test_a_service_is_notified_when_a_member_is_reaped():
     assert not host.is_known("a")
 
 
+@pytest.mark.long
 def test_a_service_is_notified_when_a_member_becomes_active_or_inactive():
     bench = ServiceBench()
     bench.know("b")

@@ -120,6 +120,7 @@ def test_a_request_is_not_repeated_after_the_transport_has_timed_out():
     assert member.has_failed
 
 
+@pytest.mark.long
 def test_a_trickling_response_lasts_for_the_lifetimes_of_two_streams():
     member = Member()
     assert member.trickle(member.ask_twice()) == pytest.approx(LIFETIME, abs=1)

@@ -57,6 +57,7 @@ def test_a_large_table_is_sent_in_chunks():
     assert sent[-1].count == 251
 
 
+@pytest.mark.long
 def test_a_large_table_is_merged_in_slices():
     bench = Bench()
     exchange = join(bench)
@@ -162,6 +163,7 @@ def test_an_abandoned_join_closes_its_stream_and_produces_no_result():
     assert not bench.results
 
 
+@pytest.mark.long
 def test_tokens_of_pending_commands_are_unique_and_bounded_in_number():
     bench = Bench()
     bench.do("join", address_of("a"), token=1)
@@ -421,6 +423,7 @@ def test_frames_after_the_end_of_a_table_are_refused():
     assert bench.engine._components.push_pull.responders == 0
 
 
+@pytest.mark.long
 def test_a_table_waiting_to_be_merged_keeps_its_push_pull_slot():
     bench = Bench(sync_concurrent_max=1, members_max=1000)
     exchange = bench.accept()

@@ -101,6 +101,7 @@ def test_a_codec_that_keeps_a_few_bytes_of_each_packet_is_reported(monkeypatch):
     assert replayed_outcome("go_members").has_grown
 
 
+@pytest.mark.long
 def test_garbage_and_a_full_cache_are_not_growth():
     numbers, cached = count(), lru_cache(maxsize=8)(lambda _: bytearray(10_000))
 

@@ -44,6 +44,7 @@ def test_the_corpus_stays_small():
             assert path.stat().st_size <= FILE_BYTES_MAX < INPUT_BYTES_MAX, path
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("target", TARGETS)
 def test_targets_do_not_use_os_urandom(target, monkeypatch):
     """Findings must be reproducible, so no target uses the system's randomness."""

@@ -1,5 +1,7 @@
 """Tests of how ``make guards`` finds conditions, and switches them off."""
 
+import pytest
+
 from tests.guards.conditions import find_conditions, with_switches
 
 SOURCE = """
@@ -27,6 +29,7 @@ def admit_without(removed):
     return module["admit"]
 
 
+@pytest.mark.long
 def test_each_term_is_a_condition_and_has_the_comment_of_its_statement():
     found = [(each.name, each.comment) for each in find_conditions("it.py", SOURCE)]
     comment = "An empty name is nobody's."

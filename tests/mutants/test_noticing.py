@@ -48,6 +48,7 @@ def run_scenario(item, **options):
 
 
 # Python warns of a fork beside other threads, such as those of a worker of xdist.
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
 @pytest.mark.parametrize(
     ("wrapper", "error_name"),

@@ -136,6 +136,7 @@ async def in_a_job_of_the_main_task(a, _b, press):
     await a.run_once("job", job)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "scenario",
     [
@@ -153,6 +154,7 @@ def test_only_a_ctrl_c_a_second_after_the_first_interrupts_the_programs_code(sce
     assert keyboard.steps == ["went on", "went on", "interrupted"]
 
 
+@pytest.mark.long
 def test_the_protection_is_back_after_a_repeated_ctrl_c(keyboard):
     def press():
         with suppress(KeyboardInterrupt):
@@ -170,6 +172,7 @@ async def catch_a_ctrl_c(keyboard):
     keyboard.steps.clear()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("place", [in_a_handler, in_an_added_job, in_a_job_of_the_main_task])
 def test_the_ctrl_c_after_a_caught_one_is_a_first_one(place, keyboard):
     async def scenario(a, b, press):
@@ -180,6 +183,7 @@ def test_the_ctrl_c_after_a_caught_one_is_a_first_one(place, keyboard):
     assert keyboard.steps == ["went on", "went on", "interrupted"]
 
 
+@pytest.mark.long
 def test_a_member_that_has_left_and_runs_on_makes_no_ctrl_c_a_repeated_one(keyboard):
     async def scenario(a, b, press):
         async with open_member("c", HERE, cluster="other", **QUICK) as c:
@@ -279,6 +283,7 @@ async def below_the_programs_own_sigint_handler(a, b, press):
     await in_a_handler(a, b, press_with_own_handler)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "scenario",
     [
@@ -292,6 +297,7 @@ def test_a_repeated_ctrl_c_spares_other_code(scenario, keyboard):
     assert set(keyboard.steps) == {"went on"}
 
 
+@pytest.mark.long
 def test_a_run_that_restricts_ctrl_c_to_checkpoints_keeps_that(keyboard):
     options = {"restrict_keyboard_interrupt_to_checkpoints": True}
     run_until_interrupted(in_a_handler, lambda: keyboard.press(0, 5), **options)
@@ -314,6 +320,7 @@ async def from_a_job_through_a_nursery(a, _b, press):
     a.add_singleton("job", lambda: trio.from_thread.run(in_the_loop))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "scenario", [from_an_added_job, from_a_job_of_the_main_task, from_a_job_through_a_nursery]
 )

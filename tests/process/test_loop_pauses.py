@@ -218,6 +218,7 @@ def sleepers(monkeypatch):
     return sleepers
 
 
+@pytest.mark.long
 @on_linux
 @pytest.mark.sockets
 @needs_gil
@@ -242,6 +243,7 @@ def test_a_loop_pauses_for_a_member_that_cannot_run_at_all(sleepers):
     assert sleepers == {threading.current_thread()}
 
 
+@pytest.mark.long
 @on_linux
 @pytest.mark.sockets
 @needs_gil
@@ -290,6 +292,7 @@ def test_a_saturated_loop_does_not_pause_without_a_gil(process, switch_gil):
     assert not process.timers
 
 
+@pytest.mark.long
 @on_linux
 @pytest.mark.sockets
 def test_the_alarms_and_pauses_begin_only_when_an_import_switches_the_gil_on(

@@ -126,6 +126,7 @@ def check_agent(monkeypatch, variables: dict[str, str], folder: Path, *options: 
     assert result.exit_code == 0, result.output
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("address", ["10.0.0.7", "fd20::d8a6:5f4e:f5b2:1240"])
 def test_the_agent_accepts_the_kubernetes_pod_options(monkeypatch, secrets, address):
     (container,) = pod()["containers"]
@@ -145,6 +146,7 @@ def test_the_agent_accepts_the_compose_service_options(monkeypatch, tmp_path, na
     assert f"{name}:7946" in variables["TRIO_GOSSIP_JOIN"].split()
 
 
+@pytest.mark.long
 def test_the_agent_accepts_the_systemd_unit_options(monkeypatch, secrets):
     unit = dict(re.findall(r"^(\w+)=(.+)$", text("trio-gossip.service"), re.MULTILINE))
     _, *start = shlex.split(unit["ExecStart"])
@@ -190,6 +192,7 @@ def documented_commands() -> list[str]:
     return found
 
 
+@pytest.mark.long
 def test_every_documented_command_line_parses():
     found = documented_commands()
     assert len(found) > 8
@@ -205,6 +208,7 @@ def test_every_documented_command_line_parses():
 # -- consistency between the files ---------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_ports_are_consistent_across_deployment_files():
     ports = {("7946", "TCP"), ("7946", "UDP"), ("7980", "TCP")}
     for name in ("Dockerfile", "program/Dockerfile"):
@@ -253,6 +257,7 @@ def test_grace_periods_cover_the_drain_and_leave_timeouts(name, setting, profile
     assert setting + seconds in guide
 
 
+@pytest.mark.long
 def test_names_are_consistent_across_deployment_files():
     service, members = kubernetes()["Service"], kubernetes()["StatefulSet"]
     name = service["metadata"]["name"]
@@ -581,6 +586,7 @@ async def test_each_uvicorn_worker_joins_and_leaves_when_the_server_is_stopped(s
 # -- validation with each file's own tool --------------------------------------------------------
 
 
+@pytest.mark.long
 @needs("systemd-analyze")
 def test_systemd_accepts_the_unit_file(tmp_path):
     unit = tmp_path / "trio-gossip.service"

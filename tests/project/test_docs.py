@@ -71,6 +71,7 @@ def test_every_make_target_is_phony_and_documented():
         assert f"make {target}" in text, target
 
 
+@pytest.mark.long
 def test_install_instructions_use_a_git_url_not_a_package_index():
     package = project_files(ROOT / "trio_gossip", ".py")
     for path in (*FILES, ROOT / "CHANGELOG.md", *PAGES, *package):

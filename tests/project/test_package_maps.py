@@ -3,9 +3,12 @@
 import ast
 import re
 
+import pytest
+
 from tests.project.files import ROOT, project_files
 
 
+@pytest.mark.long
 def test_the_docstring_of_each_package_names_only_existing_files():
     files = [f"/{path.relative_to(ROOT).as_posix()}" for path in project_files(ending=".py")]
     packages = [file for file in files if re.fullmatch(r"/trio_gossip/.*__init__\.py", file)]

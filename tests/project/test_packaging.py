@@ -204,6 +204,7 @@ def pins() -> dict[str, str]:
     return {re.sub(r"[-_.]+", "-", name).lower(): version for name, version in found.items()}
 
 
+@pytest.mark.long
 def test_every_dependency_is_pinned_to_a_version_that_its_bound_allows():
     for need in requirements():
         name, bound = re.fullmatch(r"([\w.-]+)(?:\[\w+\])?>=([\d.]+).*", need).groups()

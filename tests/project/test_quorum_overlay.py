@@ -43,6 +43,7 @@ def option(workload, name):
     return variable.get("value") or variable["valueFrom"]["secretKeyRef"]
 
 
+@pytest.mark.long
 def test_the_overlay_applies_every_patch():
     applied = {FILES / patch["path"] for patch in OVERLAY["patches"]}
     assert applied == set(project_files(FILES / "quorum"))

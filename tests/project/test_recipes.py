@@ -103,6 +103,7 @@ async def revoke(member, _session_id):
 TAKING_BACK = pytest.mark.parametrize("take_back", [revoke, recipes.log_out])
 
 
+@pytest.mark.long
 async def test_a_login_goes_on_if_every_peer_is_late(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         with gossip_network.pause("b"):
@@ -112,6 +113,7 @@ async def test_a_login_goes_on_if_every_peer_is_late(gossip_network):
         assert recipes.get_user(b, session_id) == "ann"
 
 
+@pytest.mark.long
 @TAKING_BACK
 async def test_late_members_are_logged_and_are_an_error_only_if_all_peers_are(
     gossip_network, caplog, take_back
@@ -144,6 +146,7 @@ async def test_a_lone_worker_raises_only_if_its_store_does_not_save(gossip_netwo
             await take_back(a, session_id)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("at_login", "at_logout", "at_renewal"), [(86_400, 1800, 86_400), (1800, 1800, 86_400)]
 )
@@ -202,6 +205,7 @@ async def test_sessions_raise_without_a_secret_and_the_other_recipes_work(
         assert loaded["is_revoked"](a, "stolen")
 
 
+@pytest.mark.long
 async def test_a_logout_counts_on_a_worker_that_lacks_the_session(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         gossip_network.set_clock("b", -10)  # so that its deletion loses against the login
@@ -258,6 +262,7 @@ def test_the_script_fails_unless_it_has_reached_a_member(monkeypatch, fault):
     network.run(main)
 
 
+@pytest.mark.long
 async def test_a_script_does_not_confirm_a_revocation_for_a_frozen_server(gossip_network):
     async with gossip_network.clusters("web", "first", "second") as (_, first, second):
         second.update_tags(recipes.SCRIPT_TAGS)
@@ -322,6 +327,7 @@ async def race(members, redeem, code):
     return [result for result in results if result]
 
 
+@pytest.mark.long
 async def test_a_raced_delete_has_several_winners_and_the_recipe_for_codes_has_one(gossip_network):
     async def delete(member, code):
         return member.expiring("codes", ttl=recipes.CODE_SECONDS).delete(recipes.hash_key(code))

@@ -40,6 +40,7 @@ def can_be_pasted(command: str) -> bool:
     return not COMMENT_OR_PATTERN.search(unquoted)
 
 
+@pytest.mark.long
 def test_no_command_has_a_comment_or_an_unquoted_pattern():
     faulty = [
         f"{path.relative_to(ROOT)}: {command}"

@@ -55,6 +55,7 @@ def test_the_grace_period_covers_the_hook_the_requests_and_the_drain(profile):
     assert POD["terminationGracePeriodSeconds"] > needed
 
 
+@pytest.mark.long
 def test_every_alert_has_a_severity():
     (group,) = yaml.safe_load((FILES / "alerts.yaml").read_text())["groups"]
     assert {rule["labels"]["severity"] for rule in group["rules"]} == {"critical", "warning"}

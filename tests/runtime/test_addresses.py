@@ -30,6 +30,7 @@ class WildcardTransport(WrappedTransport):
         return self.own
 
 
+@pytest.mark.long
 async def test_a_changed_host_address_is_advertised_within_ten_seconds(world):
     await world.start("a")
     transport = WildcardTransport(world.network.transport("10.0.0.2"), address_of("b"))

@@ -78,6 +78,7 @@ async def pumping(nursery, stream, reasons):
     return channel
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("buffer_bytes", [4096, 100_000, 1_000_000])
 async def test_long_and_short_records_arrive_whole_and_in_order(buffer_bytes):
     sizes = [100_000, 1, 1_000_000, 65_536 - HEADER.size, 65_537, BURST_BYTES, 0, 300_000, 20]
@@ -135,6 +136,7 @@ async def test_a_stream_that_is_closed_within_a_burst_is_cut_off_and_does_not_lo
             await theirs.receive_some()
 
 
+@pytest.mark.long
 async def test_a_lone_batch_of_many_bursts_is_not_encrypted_at_once():
     async with connected() as (ours, _, nursery):
         channel = await pumping(nursery, ours, [])

@@ -48,7 +48,7 @@ async def test_two_names_do_not_meet_through_unnamed_seeds(gossip_network, gossi
         assert all("belongs to" in text for text in refusals)
 
 
-@pytest.mark.history(8, quick=1)
+@pytest.mark.history(8, quick=0)
 async def test_two_names_do_not_meet_through_unnamed_neighbours(gossip_network):
     async with open_site(gossip_network) as site:
         plain = []
@@ -64,7 +64,8 @@ async def test_two_names_do_not_meet_through_unnamed_neighbours(gossip_network):
         await check_apart(*(each.member for each in named), [each.member for each in plain])
 
 
-@pytest.mark.parametrize("loss", [0, pytest.param(1, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("loss", [0, 1])
 async def test_a_name_is_introduced_one_member_at_a_time(gossip_network, loss):
     network = gossip_network
     async with AsyncExitStack() as stack:

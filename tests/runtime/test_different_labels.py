@@ -9,6 +9,7 @@ from trio_gossip.testing import GossipNetwork
 from trio_gossip_transports import Key, Keyring
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("wire", ["native", "memberlist"])
 @pytest.mark.parametrize("has_keys", [False, True])
 @pytest.mark.parametrize(("ours", "theirs"), [("x", "y"), ("x", ""), ("", "y")])

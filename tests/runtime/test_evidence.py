@@ -57,6 +57,7 @@ async def test_a_stream_to_a_closed_port_is_never_reported_as_connected(world):
     assert set(calls) == {"exchange_failed"}
 
 
+@pytest.mark.long
 async def test_a_stream_without_a_handshake_is_connected_and_open_at_once(world):
     a, _ = [await world.start(name) for name in "ab"]
     calls = spy(a, *STEPS)
@@ -87,6 +88,7 @@ async def test_probe_streams_are_aborted_and_the_responder_counts_no_error(world
 # -- refusals --------------------------------------------------------------------------------------
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("wanted", [True, False])
 async def test_port_closed_errors_reach_the_engine_only_with_kernel_evidence(world, wanted):
     a, _ = await world.cluster_of("ab", kernel_evidence=wanted)
@@ -143,6 +145,7 @@ class ManualClock:
         return self.now
 
 
+@pytest.mark.long
 async def test_blocking_the_loop_between_two_deadlines_is_measured_as_lag(world):
     a = await world.start("a")
     clock = ManualClock()
@@ -191,6 +194,7 @@ def test_a_meter_started_during_an_io_wait_reports_no_lag():
     assert (meter.last, meter.passes) == (0.0, 1)
 
 
+@pytest.mark.long
 async def test_clusters_on_one_loop_share_a_meter_but_not_their_longest_lag(world):
     a = await world.start("a")
     meter = a._driver.lag._meter

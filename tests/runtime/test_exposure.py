@@ -37,6 +37,7 @@ async def warnings_of(transport, caplog):
     return [each.getMessage() for each in caplog.records if "encryption" in each.getMessage()]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "host", ["192.0.2.1", "10.0.0.1", "0.0.0.0", "::", "2001:db8::1", "fe80::1%eth0"]
 )
@@ -96,6 +97,7 @@ async def test_an_unencrypted_member_logs_encrypted_joins_with_throttling(sealin
         assert len(texts) == 2
 
 
+@pytest.mark.long
 async def test_joining_an_encrypted_seed_without_keys_reports_the_mismatch(caplog):
     async with plain_and_encrypted() as (a, b):
         with pytest.raises(JoinError) as caught:

@@ -40,6 +40,7 @@ class Flooded(WrappedTransport):
         return packets
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seconds", [0.002, 0.01, 0.03])
 async def test_draining_a_flood_does_not_itself_make_timers_late(world, seconds):
     """Draining 64 batches of expensive packets takes half a second.

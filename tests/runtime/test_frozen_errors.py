@@ -20,6 +20,7 @@ def reject(_snapshot):
     raise VersionError(2)
 
 
+@pytest.mark.long
 @on_both_loops
 def test_replicate_raises_the_frozen_error_for_a_saved_snapshot(kit):
     async def scene(hosts):
@@ -32,6 +33,7 @@ def test_replicate_raises_the_frozen_error_for_a_saved_snapshot(kit):
     play_on_hosts(scene, kit)
 
 
+@pytest.mark.long
 @on_both_loops
 def test_replicate_raises_the_frozen_error_for_the_snapshot_of_a_peer(kit):
     async def scene(hosts):

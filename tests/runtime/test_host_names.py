@@ -60,6 +60,7 @@ def use_names(**hosts):
     return names
 
 
+@pytest.mark.long
 async def test_every_address_of_a_name_is_tried(world):
     use_names(gossip=["10.0.0.77", "10.0.0.3", "10.0.0.78"])
     await world.start("c")
@@ -70,6 +71,7 @@ async def test_every_address_of_a_name_is_tried(world):
     assert names_of(a) == ["a", "c"]
 
 
+@pytest.mark.long
 async def test_a_seed_name_joins_the_members_at_all_its_addresses(world):
     use_names(gossip=["10.0.0.2", "10.0.0.3"])
     await world.start("b")
@@ -204,6 +206,7 @@ async def test_an_address_removed_from_dns_is_no_longer_a_seed(world):
     assert names_of(a) == ["a"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("hosts", [{}, {"gossip": ["10.0.0.77"]}], ids=["unknown", "wrong address"])
 async def test_a_failed_seed_name_is_joined_once_it_resolves_to_a_member(world, hosts):
     """A seed host that starts after us must be retried soon.
@@ -245,6 +248,7 @@ async def test_a_name_without_addresses_raises_join_error(world):
         await a.join(["empty:7946"])
 
 
+@pytest.mark.long
 async def test_a_join_can_be_cancelled_while_the_resolver_hangs(world):
     names = use_names(slow=["10.0.0.2"])
     names.before = trio.sleep_forever
@@ -274,6 +278,7 @@ async def test_a_name_that_was_not_resolved_in_time_stays_remembered(world, pati
         await a.wait_member("b")
 
 
+@pytest.mark.long
 async def test_failure_to_start_a_resolver_thread_does_not_stop_the_member(world):
     """A host that briefly hits its thread limit must not stop the member.
 
@@ -343,6 +348,7 @@ async def test_ipv6_literals_are_accepted_as_seeds(world):
     ]
 
 
+@pytest.mark.long
 async def test_a_failed_join_reports_the_cause_for_each_seed(world):
     use_names()
     a = await start_a(world)

@@ -21,6 +21,7 @@ from trio_gossip.engine._anti_entropy.sessions import PushPullResponder as Respo
 # -- one result for each seed ----------------------------------------------------------------------
 
 
+@pytest.mark.long
 async def test_each_seed_has_its_result_in_the_order_given(world):
     await world.cluster_of("bc")
     a = await world.start("a")
@@ -69,6 +70,7 @@ async def test_a_join_outlasts_a_busy_seed_for_a_limited_time(world, monkeypatch
     assert attempts < 1.25 * timeouts * seed.config.stream_timeout  # the pauses grow
 
 
+@pytest.mark.long
 async def test_a_seed_given_twice_has_two_results(world):
     await world.start("b")
     a = await world.start("a")
@@ -82,6 +84,7 @@ async def test_joining_no_seeds_returns_an_empty_list_and_checkpoints(world):
         assert await a.join([]) == []
 
 
+@pytest.mark.long
 async def test_a_member_that_left_can_rejoin_without_seeds(world):
     """The first member of a cluster has no seeds, but must be able to rejoin."""
     a, b = await world.cluster_of("ab")
@@ -91,6 +94,7 @@ async def test_a_member_that_left_can_rejoin_without_seeds(world):
     await soon(b.wait_member, "a")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "bad",
     ["", ":7946", "host:port", "host:-1", "host:65536", "[::1", "b,host:x", "::1:x", "h" * 256],
@@ -104,6 +108,7 @@ async def test_a_malformed_seed_is_rejected_before_any_connection_is_opened(worl
     assert world.network.statistics().streams_opened == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "several",
     ["{b},{c}", "{b} {c}", "{b};{c}", "{b}, {c},", "{b} , {c}", "\"{b}\" '{c}'", "\n{b}\n{c}\n"],
@@ -124,6 +129,7 @@ async def test_seeds_of_the_wrong_type_raise_type_error(world):
             await a.join(wrong)
 
 
+@pytest.mark.long
 async def test_seeds_may_be_address_objects_and_come_from_a_generator(world):
     """Iterating a generator twice would hide every failure."""
     a = await world.start("a")
@@ -141,6 +147,7 @@ async def test_a_seed_with_port_zero_or_a_wildcard_host_is_rejected(world):
             await a.join([wrong])
 
 
+@pytest.mark.long
 async def test_joining_oneself_is_harmless(world):
     a = await world.start("a")
     with a.events() as events:
@@ -155,6 +162,7 @@ async def test_joining_oneself_is_harmless(world):
     assert a.local.address == address_of("a")
 
 
+@pytest.mark.long
 async def test_seeds_beyond_the_concurrent_connection_limit_are_all_tried(world, monkeypatch):
     monkeypatch.setattr("trio_gossip._runtime.join.CONCURRENT_DIALS_MAX", 4)
     a = await world.start("a")
@@ -175,6 +183,7 @@ async def test_a_failed_seed_is_retried_only_with_remember_true(world, remember)
     assert names_of(b) == (["a", "b"] if remember else ["b"])
 
 
+@pytest.mark.long
 async def test_the_text_of_a_join_error_names_each_seed_with_its_reason(world):
     a = await world.start("a")
     seeds = [f"10.0.1.{number}:1" for number in range(10)]
@@ -187,6 +196,7 @@ async def test_the_text_of_a_join_error_names_each_seed_with_its_reason(world):
         await a.join(seeds)
 
 
+@pytest.mark.long
 async def test_concurrent_joins_each_get_their_own_result(world):
     await world.cluster_of("bcd")
     a = await world.start("a")
@@ -253,6 +263,7 @@ async def test_replicated_state_is_available_when_join_returns(world):
     assert c.state.get("key 299", "a") == b"x" * 500
 
 
+@pytest.mark.long
 async def test_a_hanging_seed_is_abandoned_soon_after_another_seed_is_joined(world):
     """One unreachable host must not delay every start by ten seconds."""
     a = await world.start("a")
@@ -267,6 +278,7 @@ async def test_a_hanging_seed_is_abandoned_soon_after_another_seed_is_joined(wor
     assert a.statistics().streams == 0
 
 
+@pytest.mark.long
 async def test_joining_oneself_does_not_shorten_the_timeout_for_other_seeds(world):
     a = await world.start("a")
     await world.start("b")
@@ -276,6 +288,7 @@ async def test_joining_oneself_does_not_shorten_the_timeout_for_other_seeds(worl
     assert trio.current_time() - start == pytest.approx(10.0, abs=0.01)
 
 
+@pytest.mark.long
 async def test_leaving_during_a_join_still_returns_the_successful_seed(world):
     """The join must not raise because the member has left, and so hide the successful seed."""
     a = await world.start("a")

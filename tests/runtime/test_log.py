@@ -16,6 +16,7 @@ def lines(caplog):
     return [text.partition(" (")[0] for text in caplog.messages if "without encryption" not in text]
 
 
+@pytest.mark.long
 async def test_failures_and_leaves_are_logged(world, caplog):
     caplog.set_level(logging.INFO, "trio_gossip")
     a = await world.start("a")

@@ -23,6 +23,7 @@ def count(cluster, counter="memory_low"):
     return cluster.statistics().engine.counters.get(counter, 0)
 
 
+@pytest.mark.long
 async def test_a_member_warns_once_from_80_percent_and_stays_healthy(machine, caplog):
     machine.set_group(used=79, limit=100)
     async with machine.open_cluster() as cluster:
@@ -38,6 +39,7 @@ async def test_a_member_warns_once_from_80_percent_and_stays_healthy(machine, ca
     assert "about 4.0 MiB of expiring keys (expiring_bytes_max). Raise" in line
 
 
+@pytest.mark.long
 async def test_tiny_keys_and_unread_messages_are_named(machine, caplog):
     machine.set_group(used=1, limit=4)
     async with machine.open_cluster() as cluster:
@@ -52,6 +54,7 @@ async def test_tiny_keys_and_unread_messages_are_named(machine, caplog):
     assert "1.0 MiB of unread topic messages" in caplog.text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("parent", "own"), [(90, 10), (45, 45), (90, 45)])
 async def test_either_a_full_parent_or_a_full_group_counts_once(machine, parent, own):
     machine.set_group(used=parent, limit=100)
@@ -61,6 +64,7 @@ async def test_either_a_full_parent_or_a_full_group_counts_once(machine, parent,
         assert count(cluster) == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("limit", [None, 200])
 async def test_nothing_is_read_without_a_limit_or_for_negligible_data(machine, limit):
     machine.set_group(used=199, limit=limit)
@@ -71,6 +75,7 @@ async def test_nothing_is_read_without_a_limit_or_for_negligible_data(machine, l
         assert count(cluster) == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("limit", [None, 200])
 async def test_a_removed_or_much_higher_limit_ends_the_readings(machine, limit):
     machine.set_group(used=90, limit=100)
@@ -83,6 +88,7 @@ async def test_a_removed_or_much_higher_limit_ends_the_readings(machine, limit):
         assert count(cluster) == 0
 
 
+@pytest.mark.long
 async def test_steady_data_is_checked_rarely(machine):
     machine.set_group(used=90, limit=100)
     async with machine.open_cluster() as cluster:
@@ -91,6 +97,7 @@ async def test_steady_data_is_checked_rarely(machine):
         assert count(cluster) == 2
 
 
+@pytest.mark.long
 async def test_busy_timers_cause_one_reading_a_second(machine):
     machine.set_group(used=4, limit=4)
     async with machine.open_cluster() as cluster:
@@ -100,6 +107,7 @@ async def test_busy_timers_cause_one_reading_a_second(machine):
         assert count(cluster) == 2
 
 
+@pytest.mark.long
 async def test_a_failed_reading_is_counted_and_tried_again(machine):
     machine.set_group(used=90, limit=100)
     async with machine.open_cluster() as cluster:
@@ -113,6 +121,7 @@ async def test_a_failed_reading_is_counted_and_tried_again(machine):
         assert count(cluster) == 1
 
 
+@pytest.mark.long
 async def test_nothing_is_read_in_the_kit(machine, gossip_network):
     machine.set_group(used=90, limit=100)
     async with gossip_network.clusters("a") as (cluster,):

@@ -24,6 +24,7 @@ def test_without_a_seed_each_start_has_another_phase():
     assert phase_of("a", None) != phase_of("a", None)
 
 
+@pytest.mark.long
 async def test_only_the_first_time_mark_comes_early(world):
     a, b = await world.cluster_of("ab")
     times = [trio.current_time()]

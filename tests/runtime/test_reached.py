@@ -185,6 +185,7 @@ async def test_unreachable_members_stop_suspecting_each_other(gossip_network):
         assert not events(gossip_network, since, "MemberSuspected")
 
 
+@pytest.mark.long
 async def test_a_join_fails_when_both_members_advertise_the_same_address(gossip_network):
     """Containers do this by default: every Docker host has a 172.17.0.2."""
     for name in "ab":

@@ -112,6 +112,7 @@ async def test_regained_contact_renews_the_connections_to_all_but_suspects(host,
     assert host.renewals == renewals
 
 
+@pytest.mark.long
 async def test_an_unconfirmed_suspect_is_pinged_until_it_responds(host):
     host.report(SILENT, UNCONFIRMED, SILENT, UNCONFIRMED)
     await trio.sleep(1)
@@ -197,6 +198,7 @@ async def test_suspicions_soon_after_a_check_share_one_further_check(host):
     assert not host.pings
 
 
+@pytest.mark.long
 async def test_checks_beyond_the_limit_wait_for_their_turn(host):
     with ExitStack() as connections:
         for name in map(str, range(CHECKS_AT_ONCE)):

@@ -74,6 +74,7 @@ class PlainPairs(WrappedTransport):
         return [(data, source) for data, source in self.inner.receive_packets_nowait()]
 
 
+@pytest.mark.long
 async def test_a_transport_may_return_plain_tuples_instead_of_packets(world):
     """The first datagram must not stop the cluster with an AttributeError."""
     a = await world.start("a", transport=PlainPairs(world.network.transport("10.0.0.1")))
@@ -136,6 +137,7 @@ async def test_a_ping_queued_behind_two_thousand_broadcasts_is_acked_first(world
     assert transport.handled.count("Ack") == 1
 
 
+@pytest.mark.long
 async def test_a_flood_of_pings_does_not_starve_broadcasts(world):
     a, transport = await start_injecting(world)
     flood = [packet_of(Ping(number, "a", "b")) for number in range(1000)]
@@ -146,6 +148,7 @@ async def test_a_flood_of_pings_does_not_starve_broadcasts(world):
         assert transport.handled.count("Ack") < 100
 
 
+@pytest.mark.long
 async def test_a_broadcast_wakes_a_sleeping_run_loop(world):
     quiet = {"scan_interval": 50.0, "ring_interval": None}
     a, b = await world.cluster_of("ab", **quiet)
@@ -173,6 +176,7 @@ async def test_a_process_pause_causes_no_suspicion_or_failure(world, pause):
     assert [cluster.health_score for cluster in clusters] == [0] * 4
 
 
+@pytest.mark.long
 async def test_a_local_pause_does_not_count_towards_a_suspicion_timeout(world):
     a, _ = await world.cluster_of("ab")
     clock = trio.lowlevel.current_clock()

@@ -78,6 +78,7 @@ async def test_a_handover_continues_after_the_rate_limit_has_interrupted_it(
     assert not warnings(caplog)
 
 
+@pytest.mark.long
 async def test_a_refusal_at_the_rate_limit_is_not_taken_for_an_older_build(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         driver = a._driver
@@ -85,6 +86,7 @@ async def test_a_refusal_at_the_rate_limit_is_not_taken_for_an_older_build(gossi
         assert not await driver.command(driver.engine.call_service, STATE_SERVICE, StateAsk("b"))
 
 
+@pytest.mark.long
 async def test_members_that_agree_only_exchange_their_status(gossip_network, caplog):
     async with gossip_network.clusters("a", "b") as (a, b):
         fill(b, 3)
@@ -105,6 +107,7 @@ async def test_an_older_build_gets_the_keys(gossip_network, monkeypatch, caplog)
     assert not warnings(caplog)
 
 
+@pytest.mark.long
 async def test_only_the_last_member_warns_once_and_names_the_remedy(gossip_network, caplog):
     async with gossip_network.clusters("a", "b") as (a, b):
         fill(a, 2)
@@ -129,6 +132,7 @@ async def test_members_that_all_stop_at_once_warn(gossip_network, caplog):
     assert ["about to be lost" in line for line in warnings(caplog)] == [True] * 3
 
 
+@pytest.mark.long
 async def test_a_member_that_reaches_nobody_warns_that_keys_may_be_lost(gossip_network, caplog):
     async with gossip_network.clusters("a", "b") as (a, b):
         fill(b, 2)

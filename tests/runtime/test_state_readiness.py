@@ -181,6 +181,7 @@ async def test_the_state_comes_from_another_member_if_the_seed_stops(
 # -- a member does not wait for ever ---------------------------------------------------------------
 
 
+@pytest.mark.long
 async def test_a_member_whose_only_peer_dies_during_the_transfer_becomes_ready(gossip_network):
     async with (
         gossip_network.clusters("seed") as (seed,),
@@ -226,6 +227,7 @@ async def test_a_peer_that_never_finishes_fetching_is_not_waited_for_for_ever(
                 await new.wait_ready()
 
 
+@pytest.mark.long
 async def test_a_member_without_room_for_the_state_becomes_ready(gossip_network):
     async with gossip_network.clusters("a") as (a,):
         fill(a, 20, 10)
@@ -234,6 +236,7 @@ async def test_a_member_without_room_for_the_state_becomes_ready(gossip_network)
             assert new.is_ready
 
 
+@pytest.mark.long
 async def test_members_that_join_each_other_at_once_do_not_wait_for_each_other(gossip_network):
     async with AsyncExitStack() as stack:
         members = [await stack.enter_async_context(gossip_network.cluster(name)) for name in "abc"]

@@ -34,7 +34,7 @@ async def keep_connecting(stranger, address):
         await trio.sleep(1)
 
 
-@pytest.mark.history(2, quick=1)
+@pytest.mark.history(2, quick=0)
 async def test_idle_connections_of_many_hosts_shut_no_member_out(gossip_seed, caplog):
     hosts = random.Random(gossip_seed).randint(12, 20)
     network = MemoryNetwork()

@@ -327,6 +327,7 @@ async def test_a_seed_that_falls_silent_times_out(world, nursery, size):
     assert trio.current_time() - start == pytest.approx(10.0, abs=0.1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("reason", "reason_text"), [(1, "busy"), (3, "not admitted"), (255, "unknown"), (77, "unknown")]
 )

@@ -55,6 +55,7 @@ async def test_generated_names_do_not_flood_the_log(gossip_network, caplog):
     assert len(warnings_in(caplog)) == WARNINGS_MAX
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", ["ask_all", "ask_all_json"])
 @pytest.mark.parametrize(
     ("tag", "reached", "warnings"),

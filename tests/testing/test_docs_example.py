@@ -72,6 +72,7 @@ def test_the_documented_pytest_output_is_current(name: str):
     assert shown(name) == outputs.tests(version, *arguments), REGENERATE
 
 
+@pytest.mark.long
 def test_every_stored_output_is_included_in_a_page():
     folder = ROOT / "docs" / "testing"
     pages = "".join(path.read_text() for path in project_files(ROOT / "docs", ".md"))

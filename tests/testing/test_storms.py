@@ -30,6 +30,7 @@ async def test_a_storm_fails_at_once_and_even_if_the_failure_is_caught(autojump_
     assert trio.current_time() == 0
 
 
+@pytest.mark.long
 async def test_steady_traffic_is_no_storm(autojump_clock):
     with failing_on_storms():
         await send_each_second(PACKETS_MAX, PACKETS_MAX)

@@ -299,6 +299,7 @@ def test_without_a_stranger_a_test_is_skipped_and_not_passed(name):
         getattr(InNursery(lambda inner: Opaque(RaisesOnJunk(inner))), name)()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("defective", "test"),
     [

@@ -96,6 +96,7 @@ def breaking(method, fault):
     return Broken()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("method", "fault", "test", "rule"),
     [
@@ -116,6 +117,7 @@ def test_a_failure_names_the_broken_rule(method, fault, test, rule):
         getattr(breaking(method, fault), name)()
 
 
+@pytest.mark.long
 def test_a_receive_that_never_yields_is_found_to_starve_other_tasks():
     class Greedy(InMemory):
         def wrap(self, inner, name):

@@ -48,6 +48,7 @@ async def test_without_encryption_any_peer_can_join_and_read_the_member_table(au
 # -- native packets ---------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_delayed_packets_are_accepted_in_any_order_within_the_replay_window():
     _, a, b = session()
     late = 86_400.0 * 365

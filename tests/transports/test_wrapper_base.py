@@ -20,6 +20,7 @@ BAD = Packet(b"\x81bad", Address("bad", 7946))
 REFUSAL = Refused(Address("gone", 7946))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", MEMBERS)
 async def test_every_member_of_transport_is_delegated(name):
     assert name in vars(TransportWrapper), f"TransportWrapper must delegate {name}"

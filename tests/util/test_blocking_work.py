@@ -54,6 +54,7 @@ async def hung(threads, count):
         release.set()
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 async def test_a_member_joins_by_name_and_backs_up_while_the_default_limiter_is_full(tmp_path):
     limiter = trio.to_thread.current_default_thread_limiter()
@@ -69,6 +70,7 @@ async def test_a_member_joins_by_name_and_backs_up_while_the_default_limiter_is_
     assert (tmp_path / "copy.db").exists()
 
 
+@pytest.mark.long
 async def test_hung_lookups_delay_neither_files_nor_addresses_nor_the_program(names):
     async with hung(lookup_threads, LOOKUP_THREADS_MAX):
         assert await file_threads.run(abs, -1) == 1

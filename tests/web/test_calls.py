@@ -44,6 +44,7 @@ async def dividing_worker(name, divisors, http="127.0.0.1:0"):
         yield page.split("/")[2]
 
 
+@pytest.mark.long
 async def test_the_calls_of_all_workers_are_added_up_also_during_a_scrape():
     async with dividing_worker("a", [1, 1]) as http, dividing_worker("b", [1, 0], http):
         await wait_for(http, {"a": 1, "b": 1})
@@ -58,6 +59,7 @@ async def test_the_calls_of_all_workers_are_added_up_also_during_a_scrape():
         assert row["last_error"] == "ZeroDivisionError"
 
 
+@pytest.mark.long
 async def test_a_worker_that_supplies_only_metrics_is_named_and_not_asked(monkeypatch):
     request = request_of(b'["shop", "old", ""]').replace(b"Reports: calls\r\n", b"")
     async with worker("a") as http, await trio.open_tcp_stream(*parse_address(http)) as stream:
@@ -86,6 +88,7 @@ async def test_a_worker_that_hangs_or_replies_nonsense_is_named(reply, nursery, 
     assert (table["workers"], table["missing"]) == (["a"], ["other"])
 
 
+@pytest.mark.long
 async def test_a_worker_that_fails_every_call_is_named_by_the_one_that_serves_the_page():
     async with dividing_worker("a", [1] * 100) as http, dividing_worker("b", [0] * 3, http):
         await wait_for(http, {"a": 1, "b": 1})

@@ -110,6 +110,7 @@ def test_a_payload_that_is_left_out_is_never_encoded(peak_bytes):
     assert peak_bytes() < 2 * HALF
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("query", ["", "payloads=1", "payloads=0", "readable=1&payloads=0"])
 async def test_both_routes_give_the_size_and_leave_payloads_out_on_request(gossip_network, query):
     expected = {"event": "message_received", "sender": "b", "delivery": "stream", "size": 2}
@@ -181,7 +182,7 @@ async def test_the_page_shows_senders_and_sizes_and_keeps_a_join_in_view(browser
     assert browser.problems == []
 
 
-@pytest.mark.history(5, quick=1)
+@pytest.mark.history(5, quick=0)
 async def test_a_stream_batches_keys_and_ends_only_after_the_last_change(gossip_network):
     bodies = []
 

@@ -60,6 +60,7 @@ async def test_an_idle_job_keeps_its_state_in_json_and_metrics_and_exports_its_s
     assert round(job["unsuccessful_seconds"]) == round(exported) == 7
 
 
+@pytest.mark.long
 async def test_a_removed_job_exports_nothing_that_other_alerts_look_at(gossip_network):
     async with gossip_network.clusters("a") as (a,):
         handle = a.add_every("removed", 1, trio.sleep, -1)

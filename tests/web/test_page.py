@@ -221,6 +221,7 @@ async def test_the_event_stream_sends_member_events_and_state_changes(gossip_net
         assert site._streams == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("plane", ["state", "shared"])
 async def test_the_event_stream_reports_a_binary_value_and_its_removal(gossip_network, plane):
     async with gossip_network.clusters("a", "b") as (a, b), trio.open_nursery() as nursery:
@@ -242,6 +243,7 @@ async def test_the_event_stream_reports_a_binary_value_and_its_removal(gossip_ne
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.long
 async def test_the_event_stream_sends_many_keys_in_few_writes_of_bounded_size(gossip_network):
     async with gossip_network.clusters("a") as (a,), trio.open_nursery() as nursery:
         keys = [f"key-{number:02}" for number in range(50)]
@@ -258,6 +260,7 @@ async def test_the_event_stream_sends_many_keys_in_few_writes_of_bounded_size(go
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("query", ["", "readable=1"])
 async def test_events_keep_the_marks_of_unset_fields_unless_they_are_for_people(
     gossip_network, query

@@ -26,6 +26,7 @@ async def read(page, path):
     return json.loads(body)
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 async def test_serve_page_retries_until_the_address_is_free(gossip_network, caplog):
     taken = socket.create_server(("127.0.0.1", 0))
@@ -56,6 +57,7 @@ async def test_open_member_serves_the_page_until_it_exits(page):
         await read(page(), "members")
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 def test_start_member_serves_the_page(page):
     with start_member("a", HERE, http=HERE) as a:
@@ -64,6 +66,7 @@ def test_start_member_serves_the_page(page):
             trio.run(serve_page(a, HERE).__aenter__)
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 def test_open_member_serves_the_page_under_asyncio(page):
     async def main():
@@ -89,6 +92,7 @@ async def test_serve_page_raises_for_an_unusable_address(http, error, text, goss
                 raise AssertionError("serve_page must raise before the block runs")
 
 
+@pytest.mark.long
 async def test_without_the_extra_the_error_says_what_to_install(monkeypatch):
     for name in [each for each in sys.modules if each.startswith("trio_gossip.web")]:
         monkeypatch.delitem(sys.modules, name)

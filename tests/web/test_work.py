@@ -69,6 +69,7 @@ async def test_a_member_on_a_wire_without_state_or_topics_reports_no_data():
         assert not any((await get(a, "/data")).values())
 
 
+@pytest.mark.long
 async def test_status_has_readiness_and_every_trouble(gossip_network, monkeypatch):
     async with gossip_network.clusters("a", "b") as (a, _):
         status = await get(a, "/status")
@@ -94,6 +95,7 @@ async def test_status_says_whether_traffic_is_encrypted(options, traffic):
         assert (await get(a, "/status"))["traffic"] == traffic
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 @pytest.mark.parametrize(("packets", "traffic"), [(False, "partly encrypted"), (True, "encrypted")])
 async def test_tls_encrypts_all_traffic_only_if_it_carries_the_packets(tmp_path, packets, traffic):

@@ -103,6 +103,7 @@ async def test_a_worker_that_hangs_is_reported_and_gets_only_one_request(monkeyp
         await wait_for(http, {"a": 1})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", [_workers.METRICS_BYTES_MAX + 1, 5])
 async def test_a_reply_that_is_too_large_or_cut_short_ends_only_that_worker(size, nursery):
     async def reply():

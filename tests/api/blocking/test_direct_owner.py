@@ -62,6 +62,7 @@ def servers(member, key):
     }
 
 
+@pytest.mark.long
 def test_an_answered_call_needs_no_task(members, key, monkeypatch):
     with monkeypatch.context() as patch:
         patch.delattr(ThreadBridge, "spawn")
@@ -83,6 +84,7 @@ def test_an_answered_call_needs_no_task_on_asyncio(monkeypatch):
     asyncio.run(main())
 
 
+@pytest.mark.long
 def test_an_owner_that_is_catching_up_is_asked_once_and_passed_over(members, key):
     a, b = members
     hold(a)
@@ -93,6 +95,7 @@ def test_an_owner_that_is_catching_up_is_asked_once_and_passed_over(members, key
     assert servers(b, key) == {"a"}
 
 
+@pytest.mark.long
 def test_a_call_waits_while_all_owners_are_catching_up(members, key):
     a, b = members
     hold(a)
@@ -108,6 +111,7 @@ def test_a_call_waits_while_all_owners_are_catching_up(members, key):
         assert call.result() == b"a"
 
 
+@pytest.mark.long
 def test_a_timeout_between_attempts_counts_once_for_the_name(members, key, monkeypatch):
     a, b = members
     outcomes = []
@@ -122,6 +126,7 @@ def test_a_timeout_between_attempts_counts_once_for_the_name(members, key, monke
     assert outcomes.count((tally, "who", "timed_out")) == 1
 
 
+@pytest.mark.long
 def test_an_owner_without_the_handler_is_passed_over_but_not_one_whose_handler_raises(members, key):
     a, b = members
     b.answers("only b")(lambda _: b"b")
@@ -133,6 +138,7 @@ def test_an_owner_without_the_handler_is_passed_over_but_not_one_whose_handler_r
     assert counter(a, "asked_raised") == 1
 
 
+@pytest.mark.long
 def test_a_slow_or_busy_owner_keeps_its_key(members, key):
     a, b = members
     started, finish = threading.Event(), threading.Event()
@@ -153,6 +159,7 @@ def test_a_slow_or_busy_owner_keeps_its_key(members, key):
         finish.set()
 
 
+@pytest.mark.long
 def test_a_leaving_owner_finishes_its_call_and_is_passed_over_for_new_ones(members, key):
     a, b = members
     started, finish = threading.Event(), threading.Event()
@@ -217,6 +224,7 @@ def test_a_call_whose_owner_dies_is_repeated_only_if_that_is_allowed(again, monk
     assert served == ([b"started", b"unsent"] if again else [b"unsent"])
 
 
+@pytest.mark.long
 def test_a_timeout_of_the_first_attempt_counts_once_for_the_name(members, key, monkeypatch):
     a, b = members
     finish = threading.Event()
@@ -234,6 +242,7 @@ def test_a_timeout_of_the_first_attempt_counts_once_for_the_name(members, key, m
     assert [outcome for own, _, outcome in outcomes if own is tally] == ["timed_out"]
 
 
+@pytest.mark.long
 def test_a_mistake_raises_as_on_trio(members):
     a, _ = members
     with pytest.raises(TypeError, match="key must be text"):

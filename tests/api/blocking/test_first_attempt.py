@@ -37,6 +37,7 @@ async def outcome(network, call):
     return call.future.result(0)
 
 
+@pytest.mark.long
 async def test_a_call_on_the_wire_of_serf_becomes_a_query(gossip_network, bridge):
     async with gossip_network.clusters("a", "b", wire="serf") as (a, b):
         b.answers("echo")(echo)

@@ -57,6 +57,7 @@ def asks_of(member):
     ]
 
 
+@pytest.mark.long
 def test_every_kind_of_call_returns_a_model_and_shows_its_caller(run):
     async def scene(a, b):
         for ask in asks_of(a):
@@ -69,6 +70,7 @@ def test_every_kind_of_call_returns_a_model_and_shows_its_caller(run):
     run(scene)
 
 
+@pytest.mark.long
 def test_a_declared_error_is_an_outcome_and_any_other_a_fault(run, caplog):
     async def scene(a, b):
         for ask in asks_of(a) * 4:
@@ -89,6 +91,7 @@ def test_a_declared_error_is_an_outcome_and_any_other_a_fault(run, caplog):
     run(scene)
 
 
+@pytest.mark.long
 def test_typed_and_json_code_call_each_other_and_misfits_are_named(run):
     async def scene(a, _):
         board = {"words": ["a"], "caller": "a"}
@@ -108,6 +111,7 @@ def test_typed_and_json_code_call_each_other_and_misfits_are_named(run):
     run(scene)
 
 
+@pytest.mark.long
 def test_every_kind_of_call_takes_a_timeout(run):
     wait, release = Call("wait", None, None), threading.Event()
 
@@ -129,6 +133,7 @@ def test_every_kind_of_call_takes_a_timeout(run):
     run(scene)
 
 
+@pytest.mark.long
 def test_a_wrong_handler_is_refused_when_it_is_registered(run):
     async def two(_self, _request):
         pass
@@ -142,6 +147,7 @@ def test_a_wrong_handler_is_refused_when_it_is_registered(run):
     run(scene)
 
 
+@pytest.mark.long
 def test_a_handler_needs_no_name(run):
     class Decorated:
         def __get__(self, instance, owner):  # as a decorator for methods has
@@ -157,6 +163,7 @@ def test_a_handler_needs_no_name(run):
     run(scene)
 
 
+@pytest.mark.long
 def test_the_json_methods_refuse_a_declaration(run):
     async def ask_all_json(a):
         async with a.ask_all_json(TAG, MOVE, GOOD):
@@ -207,6 +214,7 @@ def test_a_bad_message_is_a_gap_and_the_subscription_goes_on(run, gaps, caplog):
     assert "'moves/1' does not fit: word" in caplog.text
 
 
+@pytest.mark.long
 def test_shared_values_have_a_type_and_a_default(run):
     async def scene(a, b):
         key = PRIZE.of(room="x")

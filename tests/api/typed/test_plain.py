@@ -86,7 +86,7 @@ def outcome(codec, method, value):
     return payload, repr(read), getattr(read, "model_fields_set", None)
 
 
-@pytest.mark.history(4, quick=1)
+@pytest.mark.history(4, quick=0)
 def test_both_ways_give_the_same_bytes_values_set_fields_and_refusals(gossip_seed, monkeypatch):
     rng = random.Random(gossip_seed)
     short, refused = 0, 0

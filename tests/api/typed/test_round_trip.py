@@ -116,6 +116,7 @@ class Partly(BaseModel):
         return inf
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "value", "text"),
     [

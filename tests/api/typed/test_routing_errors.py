@@ -25,6 +25,7 @@ def test_a_key_without_an_owner_names_the_tag(run):
     run(scene)
 
 
+@pytest.mark.long
 def test_a_timeout_names_the_member_that_owes_the_response(run):
     release = threading.Event()
 
@@ -49,6 +50,7 @@ def test_a_timeout_names_the_member_that_owes_the_response(run):
     run(scene)
 
 
+@pytest.mark.long
 def test_a_timeout_names_no_member_if_none_was_called(run):
     async def scene(a, _):
         with pytest.raises(CallTimeoutError, match=r"^the call 'bid' did not end"):

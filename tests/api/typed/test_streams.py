@@ -66,6 +66,7 @@ def current_runner():
     return trio.lowlevel.current_task() if trio.lowlevel.in_trio_task() else asyncio.current_task()
 
 
+@pytest.mark.long
 def test_each_method_yields_all_items_in_order(run):
     def count(end):
         yield from [None, 1, 2][:end]
@@ -81,6 +82,7 @@ def test_each_method_yields_all_items_in_order(run):
     run(scene)
 
 
+@pytest.mark.long
 def test_a_plain_name_streams_more_bytes_than_a_buffer_holds(run):
     large = [bytes([each]) * 50_000 for each in range(30)]
 
@@ -94,6 +96,7 @@ def test_a_plain_name_streams_more_bytes_than_a_buffer_holds(run):
     run(scene)
 
 
+@pytest.mark.long
 def test_an_error_follows_the_items_and_never_becomes_an_end(run):
     def fail(kind):
         yield 1
@@ -113,6 +116,7 @@ def test_an_error_follows_the_items_and_never_becomes_an_end(run):
     run(scene)
 
 
+@pytest.mark.long
 def test_an_item_that_does_not_fit_ends_the_stream(run):
     def parts(_):
         yield from (b"1", b"[]", b"3")
@@ -128,6 +132,7 @@ def test_an_item_that_does_not_fit_ends_the_stream(run):
     run(scene)
 
 
+@pytest.mark.long
 def test_leaving_the_block_closes_the_generator_where_it_ran(run):
     runners = []
 
@@ -153,6 +158,7 @@ def test_leaving_the_block_closes_the_generator_where_it_ran(run):
     run(scene)
 
 
+@pytest.mark.long
 def test_an_item_arrives_at_once_and_a_timeout_ends_a_quiet_stream(run):
     ended = threading.Event()
 
@@ -177,6 +183,7 @@ def test_an_item_arrives_at_once_and_a_timeout_ends_a_quiet_stream(run):
     run(scene)
 
 
+@pytest.mark.long
 def test_a_mistake_fails_at_the_call_that_made_it(run):
     def one(_):
         yield 1
@@ -204,6 +211,7 @@ def test_a_mistake_fails_at_the_call_that_made_it(run):
     run(scene)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("run", ["trio", "asyncio"], indirect=True)
 def test_a_handler_may_relay_a_stream_and_make_calls(run):
     def count(end):
@@ -224,6 +232,7 @@ def test_a_handler_may_relay_a_stream_and_make_calls(run):
     run(scene)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("run", ["trio", "asyncio"], indirect=True)
 def test_a_reader_whose_member_stops_gets_an_error(run):
     def endless(_):
@@ -261,6 +270,7 @@ def test_a_second_reader_is_refused_and_a_cancelled_read_loses_nothing(run):
     run(scene)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("run", ["asyncio"], indirect=True)
 def test_a_paused_generator_whose_own_timeout_passes_fails_the_stream(run):
     async def scene(a, b):
@@ -282,6 +292,7 @@ def test_a_paused_generator_whose_own_timeout_passes_fails_the_stream(run):
     run(scene)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("run", ["trio", "asyncio"], indirect=True)
 @pytest.mark.parametrize(("name", "payload"), [(COUNT, 0), ("plain", b"")])
 def test_a_bad_item_from_inside_a_task_group_is_reported_as_such(run, name, payload):
@@ -297,6 +308,7 @@ def test_a_bad_item_from_inside_a_task_group_is_reported_as_such(run, name, payl
     run(scene)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("run", ["trio", "asyncio"], indirect=True)
 def test_a_generator_that_yields_while_it_is_cancelled_frees_its_slot(run):
     async def endless(_):
@@ -315,6 +327,7 @@ def test_a_generator_that_yields_while_it_is_cancelled_frees_its_slot(run):
     run(scene)
 
 
+@pytest.mark.long
 def test_a_stream_is_one_span_between_those_of_the_program(run):
     def count(total):
         with spans.span("model"):

@@ -25,6 +25,7 @@ async def read_all(member, block):
         return [reply async for reply in replies]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("response", "unfit"), [(FITS, 0), (UNFIT, 8)])
 def test_each_method_counts_an_unfit_response_beside_its_answer(run, response, unfit):
     async def respond(_):
@@ -44,6 +45,7 @@ def test_each_method_counts_an_unfit_response_beside_its_answer(run, response, u
     run(scene)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("item", "unfit"), [(FITS, 0), (UNFIT, 3)])
 def test_a_stream_with_unfit_items_counts_once(run, item, unfit):
     feed = StreamCall("feed", int, int)

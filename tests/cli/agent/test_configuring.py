@@ -195,6 +195,7 @@ def test_every_plain_config_field_can_be_set_in_the_set_table(started):
     assert started("[set]\n" + "\n".join(lines), "--name", "a")[0] == wanted
 
 
+@pytest.mark.long
 def test_the_command_line_overrides_the_log_level_of_the_file(started):
     assert started('log-level = "INFO"')[1] == "INFO"
     assert started('log-level = "info"', "--log-level", "error")[1] == "ERROR"

@@ -59,6 +59,7 @@ def test_keygen_prints_a_random_key_as_one_line_of_base64(options, size):
     assert first.stdout != second.stdout
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("umask", [0o000, 0o777])
 def test_keygen_out_writes_a_loadable_keyring_with_mode_600(tmp_path, umask):
     path = tmp_path / "new.keys"
@@ -206,6 +207,7 @@ def load(files, name="a", **changes):
     return load_certificates(attrs.evolve(files, **changes), name)
 
 
+@pytest.mark.long
 def test_matching_tls_files_load_with_or_without_an_intermediate_ca(tmp_path, files):
     found = load(files)
     assert found.names == ("a", "a.example")
@@ -213,6 +215,7 @@ def test_matching_tls_files_load_with_or_without_an_intermediate_ca(tmp_path, fi
     load(write_member(tmp_path, "a", leaf=CA.create_child_ca().issue_cert("a")))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("leaf", "part"),
     [
@@ -298,6 +301,7 @@ def test_a_file_that_cannot_be_read_is_refused_at_once(tmp_path, files, kind, pa
         load_keyring(path)
 
 
+@pytest.mark.long
 def test_a_world_readable_private_key_logs_one_warning(files, caplog):
     Path(files.key).chmod(0o640)  # group access to certificates is common
     load(files)
@@ -312,6 +316,7 @@ def test_a_world_readable_private_key_logs_one_warning(files, caplog):
 # -- the resulting transport ------------------------------------------------------------
 
 
+@pytest.mark.long
 async def test_the_encrypted_transport_wraps_the_tls_transport(files, keyring):
     settings = SecuritySettings(
         keyring=str(keyring), label=b"prod", accept_plain=True, send_plain=True, tls=files

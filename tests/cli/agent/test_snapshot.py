@@ -120,6 +120,7 @@ async def test_a_missing_member_expires_after_rejoin_memory_across_restarts(goss
         assert names_in(file) == ["a"]
 
 
+@pytest.mark.long
 async def test_saved_members_do_not_expire_while_the_agent_has_no_peers(gossip_network, file):
     file.write_text("10.8.0.1:7946 far\n")
     async with restarted(gossip_network, file, rejoin_memory=10.0):
@@ -143,6 +144,7 @@ async def test_members_that_left_or_were_forgotten_are_dropped(gossip_network, f
             assert names_in(file) == ["a"]
 
 
+@pytest.mark.long
 async def test_members_that_are_stopped_together_stay_in_the_file(gossip_network, file):
     async with gossip_network.clusters("a") as (a,):
         file.write_text(f"{a.local.address} a\n")
@@ -183,6 +185,7 @@ async def test_a_failed_snapshot_write_is_logged_once_and_retried(gossip_network
         assert names_in(file) == ["a"]
 
 
+@pytest.mark.long
 async def test_a_seed_that_is_in_the_snapshot_too_stays_a_seed(gossip_network, file):
     async with gossip_network.clusters("a") as (a,):
         file.write_text(f"{a.local.address} a\n")
@@ -203,6 +206,7 @@ def test_unusual_member_names_round_trip_through_the_snapshot(file, name):
     assert list(Snapshot(str(file))._known) == [name]
 
 
+@pytest.mark.long
 def test_an_invalid_snapshot_file_is_rejected_and_not_modified(file, tmp_path):
     def error_for(path):
         return refusal("agent", "--bind", "127.0.0.1:0", "--snapshot", path, "--check-config")

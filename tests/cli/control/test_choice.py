@@ -34,6 +34,7 @@ async def workers(*names):
         yield started
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("words", ["members", "jobs", "shared set a 1", "state list", "owners a"])
 async def test_a_command_about_the_cluster_uses_any_worker(words, monkeypatch):
     monkeypatch.setenv("TRIO_GOSSIP_CONTROL", "true")  # as for workers with env=True
@@ -42,17 +43,20 @@ async def test_a_command_about_the_cluster_uses_any_worker(words, monkeypatch):
         assert done.exit_code == 0, done.output
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("words", ["leave", "info", "tags a=1", "state set a 1", "broadcast a"])
 async def test_a_command_about_one_member_needs_a_choice(words):
     async with workers("a", "b"):
         assert "choose one with --control a" in (await command(*words.split())).stderr
 
 
+@pytest.mark.long
 async def test_two_clusters_need_a_choice_even_if_their_members_have_the_same_names():
     async with workers("a", "b"), workers("a"):
         assert "3 members are running on this host" in (await command("members")).stderr
 
 
+@pytest.mark.long
 async def test_a_worker_that_has_left_is_not_asked():
     async with workers("a", "b") as (a, _):
         await a.leave()
@@ -75,6 +79,7 @@ async def test_the_commands_take_lists_of_tags():
         assert "1 of 1" in (await command("members", "--tag", "zone=a, role=web")).output
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("cause", "line"), [(None, "yes"), ("it lacks keys", "no: it lacks keys")])
 async def test_info_says_whether_the_only_member_is_ready_and_why_not(cause, line):
     async with workers("a") as (member,):

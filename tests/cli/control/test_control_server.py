@@ -194,6 +194,7 @@ async def test_hundreds_of_stalled_clients_do_not_block_a_new_request(path):
         assert server.statistics.control_failed == server.statistics.control_garbage == 0
 
 
+@pytest.mark.long
 async def test_a_connection_with_a_running_request_is_not_evicted(path):
     requested, finish = trio.Event(), trio.Event()
     count = 0

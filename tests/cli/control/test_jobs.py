@@ -116,6 +116,7 @@ def result(done):
     return done.exit_code, done.stdout, done.stderr
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 async def test_a_run_reports_its_outcome_and_leaves_the_text_of_keys_and_errors_alone(path):
     key, errors = "sync --dry-run \x1b", [ValueError("this agent knows no request --all")] * 2
@@ -141,6 +142,7 @@ async def test_a_run_reports_its_outcome_and_leaves_the_text_of_keys_and_errors_
         assert result(await jobs("run", "x")) == (1, "", "trio-gossip: there is no job 'x'\n")
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 async def test_a_tag_is_given_as_the_list_shows_it(path):
     runs = []
@@ -185,6 +187,7 @@ async def test_commands_that_wait_for_runs_are_limited_until_they_disconnect(pat
         handle.remove()
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 async def test_only_a_job_that_no_member_offers_is_forgotten(path):
     async with program(path) as (member, jobs):
@@ -199,6 +202,7 @@ async def test_only_a_job_that_no_member_offers_is_forgotten(path):
         assert [each.key for each in member.jobs()] == ["c"]
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 @pytest.mark.parametrize("word", ["run", "forget"])
 async def test_an_action_without_a_key_is_a_prefix_and_gets_a_hint(path, word):

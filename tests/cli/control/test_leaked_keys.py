@@ -40,6 +40,7 @@ async def test_a_mistyped_id_differs_from_the_right_one_only_by_a_warning(socket
     assert wrong.exit_code == right.exit_code == 0
 
 
+@pytest.mark.long
 async def test_installed_keys_are_named_only_after_an_unknown_id(socket_folder):
     path = str(socket_folder / "socket")
     remove = ["keys", "remove", "--leaked", "--control", path]
@@ -66,6 +67,7 @@ async def test_an_unknown_id_gets_a_warning_from_a_member_with_one_key(socket_fo
     assert UNKNOWN_KEY_WARNING not in done.stdout
 
 
+@pytest.mark.long
 async def test_json_on_a_terminal_holds_the_warning(socket_folder, monkeypatch):
     path = str(socket_folder / "socket")
     terminal = SimpleNamespace(isatty=lambda: True)

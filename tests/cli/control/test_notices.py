@@ -46,6 +46,7 @@ def program(path, cluster="shop"):
     return open_member("web", "127.0.0.1:0", cluster=cluster, control=path, leave_linger=0.0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("words", [*ANNOUNCING, *SILENT])
 async def test_members_and_changing_commands_name_the_cluster(words, path, terminal):
     async with program(path) as web:
@@ -56,6 +57,7 @@ async def test_members_and_changing_commands_name_the_cluster(words, path, termi
     assert "shop" not in done.stdout
 
 
+@pytest.mark.long
 async def test_a_script_is_told_nothing(path):
     async with program(path):
         done = await command("shared", "set", "a", "1", "--control", path)
@@ -91,6 +93,7 @@ async def test_a_real_terminal_gets_the_line_and_the_pipe_does_not(path):
     assert os.fsdecode(done.stdout).startswith("name ")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("words", ["state list", "shared list", "jobs"])
 async def test_a_prefix_that_ends_in_a_star_gets_a_warning(words, path):
     async with program(path):
@@ -107,6 +110,7 @@ async def test_commands_that_keep_running_warn_about_a_star(words, path):
         await process.error_line(b"'a*' is not a wildcard")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("plane", ["state", "shared"])
 async def test_a_whole_key_may_end_in_a_star(plane, path, caplog):
     async with program(path):

@@ -115,6 +115,7 @@ async def test_failed_calls_are_reported_on_standard_error_with_exit_code_1(run_
     assert (result.exit_code, result.stdout, result.stderr) == (1, "", why)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("target", [(True, "role=db"), (False, "db")])
 async def test_a_call_to_a_hung_handler_ends_at_the_given_timeout(cluster, autojump_clock, target):
     rows = []

@@ -138,6 +138,7 @@ async def test_a_stalled_subscriber_gets_a_gap_and_does_not_delay_others(path):
             pass
 
 
+@pytest.mark.long
 async def test_subscribers_are_limited_and_free_their_slots(path):
     async with program(path):
         streams = [await connect(path) for _ in range(SUBSCRIBERS_MAX)]

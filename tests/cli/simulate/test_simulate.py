@@ -137,6 +137,7 @@ def test_text_and_json_reports_have_the_same_figures():
     assert f"{record['packets_per_member_second']:.2f} packets" in text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("options", "killed", "verdict"),
     [
@@ -157,6 +158,7 @@ def test_kill_defaults_to_three_and_leaves_at_least_one_survivor(options, killed
     assert f"\npassed: {verdict}\n" in result.stdout
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("seconds", "kill", "parts"),
     [
@@ -223,6 +225,7 @@ def test_dropped_trace_records_are_reported(monkeypatch):
     assert re.search(r"the first \d+ records of the trace were not kept", result.stderr)
 
 
+@pytest.mark.long
 def test_the_progress_bar_is_drawn_only_on_a_terminal(monkeypatch, capsys):
     monkeypatch.setattr(module.sys.stderr, "isatty", lambda: True, raising=False)
     with module._progress_bar() as progress:

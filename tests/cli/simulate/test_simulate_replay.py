@@ -188,6 +188,7 @@ def test_a_replay_without_checks_does_not_report_a_pass(file):
     assert record["violations"] == [], "the player's own checks must still be reported"
 
 
+@pytest.mark.long
 def test_a_replay_without_checks_still_fails_if_the_cluster_never_forms(file, monkeypatch):
     monkeypatch.setattr("trio_gossip.testing.simulation.simulation.Simulation.agree", never)
     monkeypatch.setattr("trio_gossip.testing.scenarios.player.FORM_SECONDS", 1.0)
@@ -202,6 +203,7 @@ def never(*_, **__) -> bool:
     return False
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("complainers")
 @pytest.mark.parametrize("replayed", [True, False])
 def test_violations_appear_in_the_report_and_with_the_description_in_the_html(

@@ -62,6 +62,7 @@ def responses_to(made, *changed):
 # -- the responder ---------------------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_many_entries_are_split_into_packets_of_whole_buckets():
     made = settled("a")
     names = [f"n{number}" for number in range(400)]
@@ -77,6 +78,7 @@ def test_many_entries_are_split_into_packets_of_whole_buckets():
         assert sent.size <= 1400
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("most", [1, 8])
 def test_an_oversized_difference_requests_a_full_push_pull(most, monkeypatch):
     monkeypatch.setattr(buckets, "ROW_PACKETS_MAX", most)
@@ -120,6 +122,7 @@ def test_the_responder_sends_wanted_entries_and_missed_departures():
     assert made.count("repair_refused") == 1
 
 
+@pytest.mark.long
 def test_the_leave_of_a_reaped_member_is_sent_from_its_tombstone():
     made = settled("a", "b")
     made.receive("b", Leave(1, 1, "b"))
@@ -130,6 +133,7 @@ def test_the_leave_of_a_reaped_member_is_sent_from_its_tombstone():
     assert wants(made, offered=ids("b")) == [Dead(1, "b", "b")]
 
 
+@pytest.mark.long
 def test_each_packet_of_entries_allows_one_request_for_claims():
     made = settled("a")
     names = [f"n{number}" for number in range(400)]
@@ -257,6 +261,7 @@ def alive_again(member):
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("logged", [True, False])
 def test_a_missed_update_is_repaired_within_some_probes(logged):
     world = cluster("a", "b", "c", "d", push_pull_interval=1e6)

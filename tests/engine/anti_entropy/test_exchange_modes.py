@@ -246,6 +246,7 @@ def test_consecutive_equal_digests_mean_agreement_until_one_differs():
         assert not agrees(bench)
 
 
+@pytest.mark.long
 def test_most_but_not_all_exchanges_are_skipped_while_digests_agree():
     bench = bench_of("a", "b", "c")
     while not agrees(bench):
@@ -259,6 +260,7 @@ def test_most_but_not_all_exchanges_are_skipped_while_digests_agree():
     assert bench.count("sync_skipped") - before == 2 * SKIPPED_MAX
 
 
+@pytest.mark.long
 def test_exchanges_resume_when_acks_no_longer_carry_digests():
     bench = bench_of("a")
     for _ in range(AGREEMENTS):

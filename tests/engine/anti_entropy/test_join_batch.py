@@ -51,6 +51,7 @@ def test_a_batch_uses_a_stream_when_datagrams_reach_no_peer():
     assert any(isinstance(output, OpenExchange) for output in made.outputs)
 
 
+@pytest.mark.long
 def test_a_lagging_process_postpones_the_comparison_while_its_table_grows():
     made = settled("a")
     learn(made, 40)

@@ -124,6 +124,7 @@ def test_the_cluster_wide_retry_rate_is_independent_of_cluster_size():
     assert counts == [pytest.approx(48.3, rel=0.2)] * 2, "(sqrt(60) - sqrt(0.25)) / 0.15"
 
 
+@pytest.mark.long
 def test_retries_slow_to_one_per_interval_across_the_cluster():
     bench = lonely("c", rejoin_interval=5.0)
     bench.wait(3600.0)
@@ -254,6 +255,7 @@ def test_a_failed_join_restarts_the_backoff_unless_the_seed_is_busy():
     assert len(dials(bench, 15.0)) >= 5
 
 
+@pytest.mark.long
 def test_the_retry_rate_does_not_grow_with_the_number_of_seeds():
     """A single host name may resolve to all of them."""
     many = [f"seed-{number}" for number in range(rejoin.SEEDS_MAX)]
@@ -328,6 +330,7 @@ def test_removed_seeds_are_not_retried():
     assert {each.address for each in bench.opened()} == {address_of("c")}
 
 
+@pytest.mark.long
 def test_the_timer_follows_the_earliest_attempt_as_losses_come_and_go(monkeypatch):
     monkeypatch.setattr(rejoin, "LOST_MAX", 4)
     names = [f"m{number}" for number in range(8)]

@@ -143,6 +143,7 @@ def test_an_old_failure_is_sent_as_a_suspicion():
     assert reply_to_ping(made, "a", -lost)[1] == Suspect(1, "b", "me")
 
 
+@pytest.mark.long
 def test_no_update_is_sent_after_the_tombstone_expires():
     made = settled("a", "b", tombstone_time=30.0)
     lost = term(made, "b")
@@ -290,6 +291,7 @@ def test_a_difference_that_a_peer_explains_does_not_postpone_the_comparison():
     assert made.messages(BucketSums)
 
 
+@pytest.mark.long
 def test_comparisons_begin_at_most_once_a_second():
     made = settled("a", scan_interval=0.3)
     began = []

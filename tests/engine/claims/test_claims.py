@@ -116,6 +116,7 @@ def test_a_stale_accusation_relayed_by_a_third_member_is_not_answered():
     assert not bench.sent
 
 
+@pytest.mark.long
 def test_a_self_accusation_is_counted_and_ignored():
     bench = bench_with("a")
     bench.receive("a", Suspect(1, "a", "a"))
@@ -411,6 +412,7 @@ def test_conflict_events_are_rate_limited():
     assert len(bench.seen(NameConflict)) == 65
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("left", [False, True])
 def test_a_reaped_member_pinging_from_a_new_address_is_sent_its_dead_claim(left):
     """Otherwise the member stays unknown until its tombstone expires, a day later.

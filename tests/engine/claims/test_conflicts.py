@@ -165,6 +165,7 @@ def test_the_number_of_names_being_verified_is_bounded():
     assert bench.count("takeover_full") == 5
 
 
+@pytest.mark.long
 def test_the_verdict_cache_is_bounded():
     bench = Bench()
     bench.know("a", "b")
@@ -328,6 +329,7 @@ def test_reclaiming_a_name_after_the_grace_period_requires_a_probe():
     assert ping.address == THIEF
 
 
+@pytest.mark.long
 @pytest.mark.history(3, first=1)
 def test_all_members_agree_on_the_address_of_a_replaced_paused_member(gossip_seed):
     """Members must agree on the address, whether or not they probed the old one."""

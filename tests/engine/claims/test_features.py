@@ -33,6 +33,7 @@ def test_every_member_learns_the_capabilities_of_every_other(monkeypatch):
             assert (member.versions, member.meta) == (bytes([1, 0x81, 1, 0, 0, 0]), b"")
 
 
+@pytest.mark.long
 def test_push_pull_repairs_features_that_a_relay_has_dropped(monkeypatch):
     announce(monkeypatch, FAR)
     world = cluster("a", "b", "c")

@@ -187,6 +187,7 @@ def test_a_member_pinged_after_a_name_conflict_sends_its_leave():
     assert bench.messages(Leave, to="a")
 
 
+@pytest.mark.long
 def test_a_leave_is_sent_ahead_of_queued_updates():
     bench = Bench()
     bench.know("a", "b", "c")

@@ -44,6 +44,7 @@ def wait_until_a_is(bench, state):
         bench.wait(0.05)
 
 
+@pytest.mark.long
 @both_detectors
 @with_and_without_lease
 def test_a_verdict_is_gossiped_only_with_the_lease(detector, is_held):
@@ -129,6 +130,7 @@ def test_a_failure_stays_withheld_when_the_lease_returns():
     assert not spreads_dead_claim(bench)
 
 
+@pytest.mark.long
 @both_detectors
 def test_a_suspicion_from_a_lapse_spreads_no_failure_after_it(detector):
     bench = with_silent_a(is_held=False, detector=detector)

@@ -256,6 +256,7 @@ def copies(bench):
     return len(bench.messages(Broadcast))
 
 
+@pytest.mark.long
 def test_lost_probes_raise_the_transmit_floor_and_acks_lower_it():
     bench = Bench(lossy_transmit_floor=12)
     names = [f"n{number}" for number in range(20)]
@@ -285,6 +286,7 @@ def test_a_silent_suspect_does_not_affect_the_loss_rate(detector, seconds):
     assert bench.engine._context.losses.share == before
 
 
+@pytest.mark.long
 def test_a_member_that_crashes_does_not_make_the_network_lossy():
     world = Simulation(1)
     names = [f"n{number:02}" for number in range(10)]

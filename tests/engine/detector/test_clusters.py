@@ -83,6 +83,7 @@ def test_all_members_detect_a_crashed_host_within_5500_ms(count, runs):
     assert min(took) > 4.0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("host", [False, True])
 @pytest.mark.parametrize("count", [2, 3, 4, 6])
 def test_the_last_survivor_eventually_detects_all_failures(count, host):

@@ -151,6 +151,7 @@ def test_a_nack_for_a_relayed_ping_is_counted_as_unexpected():
     assert not bench.count("nack_late")
 
 
+@pytest.mark.long
 def test_the_history_of_finished_probes_is_bounded():
     bench = watching("x", "a")
     sequences = []
@@ -296,6 +297,7 @@ def test_a_ping_req_with_the_wrong_target_address_is_not_relayed(want_nack):
     assert len(bench.messages(Nack)) == want_nack
 
 
+@pytest.mark.long
 def test_the_number_of_relayed_pings_is_bounded():
     bench = Bench()
     requesters = [f"asker{number}" for number in range(20)]

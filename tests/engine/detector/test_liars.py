@@ -94,6 +94,7 @@ def test_forged_claims_delay_a_failure_only_while_they_continue(accused):
     assert world.run_until(lambda: is_failed(world, "x"), 6.0), "the delay must end with the lies"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("lie", [Ack, None])
 def test_a_lying_sole_intermediary_delays_a_failure_until_it_nacks(lie):
     bench = watching("x", "liar", scan_interval=1.0)
@@ -116,6 +117,7 @@ def test_a_lying_sole_intermediary_delays_a_failure_until_it_nacks(lie):
 # -- amplification ----------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_ping_reqs_with_a_zero_budget_cannot_flood_the_target():
     """If their slots were freed instantly, one packet could cause 32 pings and 16 streams."""
     bench = watching("x", *OTHERS)

@@ -134,6 +134,7 @@ def test_disabled_lifelines_are_neither_opened_nor_accepted(off):
 # -- incoming lifelines ----------------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_an_incoming_lifeline_is_accepted_watched_and_kept_open():
     bench = held(*OTHERS)
     exchange, responses = accept_stream(bench, LineOpen("a", "me"))
@@ -425,6 +426,7 @@ def test_a_repeatedly_broken_lifeline_reconnects_with_backoff():
     assert not bench.seen(MemberFailed)
 
 
+@pytest.mark.long
 def test_a_peer_without_lifeline_support_is_retried_after_the_maximum_pause():
     bench = Bench(watches=True, **CALM)
     bench.know("a")

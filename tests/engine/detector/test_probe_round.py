@@ -318,6 +318,7 @@ def test_an_icmp_error_for_a_failed_or_suspect_member_starts_no_probe():
     assert not bench.sent
 
 
+@pytest.mark.long
 def test_icmp_errors_start_at_most_twenty_rounds_a_second():
     names = [f"n{number}" for number in range(60)]
     bench = watching(*names)

@@ -101,6 +101,7 @@ def test_a_peer_that_still_holds_a_lifeline_has_not_ended():
     assert not reject(bench, 5)
 
 
+@pytest.mark.long
 def test_a_paused_peer_that_is_no_neighbour_has_not_ended():
     bench = held(*"abc", lifelines=1)
     [(successor, outbound)] = lines(bench).items()
@@ -130,6 +131,7 @@ def test_an_icmp_error_before_a_response_is_no_sign():
     assert not reject(bench, 5, udp="")
 
 
+@pytest.mark.long
 def test_a_lifeline_that_closed_before_a_refutation_is_no_sign():
     bench = after_lifelines_end()
     reject(bench, 1, udp="")
@@ -225,7 +227,7 @@ def failed_at(simulation, name):
     return {event.member.name for _, event in events if isinstance(event, MemberFailed)}
 
 
-@pytest.mark.history(20, quick=1)
+@pytest.mark.history(20, quick=0)
 def test_the_only_survivor_declares_all_crashes_soon_after_its_last_stall(gossip_seed):
     simulation, (survivor, *peers), rng = start_cluster(gossip_seed)
     for name in peers:
@@ -235,7 +237,7 @@ def test_the_only_survivor_declares_all_crashes_soon_after_its_last_stall(gossip
     assert failed_at(simulation, survivor) == set(peers)
 
 
-@pytest.mark.history(20, quick=1)
+@pytest.mark.history(20, quick=0)
 def test_peers_that_only_fall_silent_get_their_time_although_others_crash(gossip_seed):
     simulation, (observer, *peers), rng = start_cluster(gossip_seed)
     silent = peers[: rng.randint(1, len(peers))]

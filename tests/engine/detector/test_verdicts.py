@@ -208,6 +208,7 @@ def test_an_accuser_pings_the_suspect_with_the_accusation_every_500_ms():
         assert (sent.messages[1].name, sent.messages[1].incarnation) == ("x", 1)
 
 
+@pytest.mark.long
 def test_an_accuser_opens_a_stream_with_every_second_ping():
     bench = accusing()
     bench.wait(0.4)

@@ -69,6 +69,7 @@ def test_missing_broadcasts_are_requested_from_their_origin():
     assert sorted(payloads_of(bench), key=int) == [b"5", b"6", b"7", b"8", b"9", b"10", b"11"]
 
 
+@pytest.mark.long
 def test_a_gap_whose_origin_was_reaped_is_given_up_without_a_request():
     bench = bench_of_three(cold_gaps=(5.0,), reap_time=0.2, gossip_to_dead_time=0.1)
     receive_broadcasts(bench, 1, 3)
@@ -181,6 +182,7 @@ def test_the_origin_resends_requested_broadcasts():
     assert bench.count("broadcast_retold") == 2
 
 
+@pytest.mark.long
 def test_an_expired_large_broadcast_is_reported_gone_and_not_announced():
     """Futile fetches of many such broadcasts must not use up the slots for new ones."""
     bench = bench_of_three()
@@ -254,6 +256,7 @@ def test_one_packet_of_gap_requests_triggers_a_bounded_number_of_packets():
     assert len(bench.sent) == ANSWERS_MAX
 
 
+@pytest.mark.long
 def test_a_partly_answered_gap_request_does_not_count_as_a_failed_retry():
     bench = bench_of_three()
     receive_broadcasts(bench, 1, 50)
@@ -419,6 +422,7 @@ def test_a_broadcast_received_before_it_is_reported_gone_is_delivered():
     assert bench.engine._components.messaging.in_order.bytes == 0
 
 
+@pytest.mark.long
 def test_an_unrequested_gap_blocks_delivery_only_for_the_reordering_time(monkeypatch):
     """A returning member that promptly gets all it requested must not wait 5 s to deliver it."""
     bench = ordered()
@@ -489,7 +493,7 @@ def test_the_origin_limit_evicts_an_origin_and_delivers_its_held_broadcasts(monk
     assert payloads_of(bench) == [b"1", b"3", b"of c"]
 
 
-@pytest.mark.history(20, quick=3)
+@pytest.mark.history(20, quick=0)
 def test_random_delay_and_loss_preserve_order_and_leave_nothing_held_back(gossip_seed):
     rng = random.Random(gossip_seed)
     bench = ordered()

@@ -26,6 +26,7 @@ def test_a_member_that_only_forwards_warns_too():
     assert "drops broadcasts" in remark.text
 
 
+@pytest.mark.long
 async def test_an_overlong_burst_gets_one_warning_with_the_remedies(gossip_network, caplog):
     async with gossip_network.clusters("a", "b", broadcast_queue_max=10) as (a, b):
         with b.events():

@@ -164,6 +164,7 @@ def test_concurrent_fetches_per_announcer_are_bounded():
     )
 
 
+@pytest.mark.long
 def test_an_unresponsive_announcer_leaves_fetch_and_request_slots_free():
     """One packet of 64 announcements must not block other senders' large broadcasts.
 
@@ -199,6 +200,7 @@ def test_a_stalled_first_fetch_of_an_epoch_sends_a_gap_request_to_the_origin(mon
     assert bench.messages(ServiceNews, to="a")
 
 
+@pytest.mark.long
 def test_concurrent_fetches_across_all_announcers_are_bounded():
     bench = Bench()
     names = [f"n{number}" for number in range(fetching.WANTED_MAX // fetching.WANTED_EACH_MAX + 1)]

@@ -33,7 +33,7 @@ from trio_gossip.codec.messages import (
 from trio_gossip.testing import Simulation
 
 
-@pytest.mark.history(5, quick=1)
+@pytest.mark.history(5, quick=0)
 def test_broadcasts_reach_most_members_and_are_never_delivered_twice(gossip_seed):
     world = Simulation(gossip_seed, duplicate=0.3, reorder=0.3)
     names = [f"n{number}" for number in range(12)]

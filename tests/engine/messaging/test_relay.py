@@ -112,6 +112,7 @@ def test_nothing_is_queued_when_the_sender_is_the_only_peer():
     assert member.count("relay_queued") == 0
 
 
+@pytest.mark.long
 def test_a_payload_is_relayed_again_only_after_its_copies_have_stopped():
     member = Relayer()
     for _ in range(4):
@@ -125,6 +126,7 @@ def test_a_payload_is_relayed_again_only_after_its_copies_have_stopped():
     assert len(member.sent) == 2 * COPIES
 
 
+@pytest.mark.long
 def test_seen_payloads_do_not_expire_during_a_backlog():
     member = Relayer()
     member.receive_broadcasts(b"a")

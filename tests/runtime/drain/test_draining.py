@@ -84,6 +84,7 @@ async def test_a_call_that_exceeds_the_drain_timeout_is_cut_off_and_logged(three
     nursery.cancel_scope.cancel()
 
 
+@pytest.mark.long
 async def test_a_handler_may_call_leave(gossip_network, three):
     web, a, _ = three
 
@@ -336,6 +337,7 @@ async def test_writes_survive_when_all_old_members_are_replaced(gossip_network):
         assert len(new.shared.items()) == 900
 
 
+@pytest.mark.long
 async def test_a_join_does_not_cancel_the_drain_at_the_end_of_the_block(autojump_clock, nursery):
     network, responses = MemoryNetwork(), []
 

@@ -42,6 +42,7 @@ async def replicate(member, **options):
     return words
 
 
+@pytest.mark.long
 async def test_a_replica_is_handed_over(autojump_clock):
     network = MemoryNetwork()
     async with open_cluster(config_of("b"), network.transport("10.0.0.2")) as heir:

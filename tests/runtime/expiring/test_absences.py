@@ -20,7 +20,8 @@ def record_readiness(member, observe=lambda: None):
     return seen
 
 
-@pytest.mark.parametrize("seconds", [20, pytest.param(400, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("seconds", [20, 400])
 async def test_a_member_that_failed_in_a_pause_is_unready_until_it_has_caught_up(
     gossip_network, seconds
 ):

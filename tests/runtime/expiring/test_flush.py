@@ -14,6 +14,7 @@ from trio_gossip.services._expiring.channels import Sender
 from trio_gossip.services._expiring.patience import Patience
 
 
+@pytest.mark.long
 async def test_a_timeout_names_only_the_members_that_have_not_confirmed(gossip_network):
     async with gossip_network.clusters("a", "b", "c", "d") as (a, b, c, _):
         assert await write(a, "first", timeout=1) == ()
@@ -88,6 +89,7 @@ async def test_a_member_blames_no_peer_for_its_own_pause(gossip_network, caplog)
         assert "flush skips" not in caplog.text
 
 
+@pytest.mark.long
 async def test_a_flush_does_not_wait_until_a_newcomer_has_fetched_the_keys(
     gossip_network, monkeypatch
 ):
@@ -115,6 +117,7 @@ async def test_the_only_survivor_confirms_alone_once_its_peers_have_failed(gossi
         assert await write(a, "third") == ()
 
 
+@pytest.mark.long
 async def test_a_lone_member_has_saved_its_writes_after_a_flush(gossip_network):
     async with gossip_network.cluster("a", store="file") as a:
         await a.wait_ready()
@@ -125,6 +128,7 @@ async def test_a_lone_member_has_saved_its_writes_after_a_flush(gossip_network):
         assert keys(a).get("token") == b"v"
 
 
+@pytest.mark.long
 async def test_a_lone_member_names_itself_if_its_store_does_not_save(gossip_network):
     async with gossip_network.cluster("a", store="file") as a:
         await a.wait_ready()
@@ -140,6 +144,7 @@ async def test_a_timeout_during_the_first_join_confirms_nothing(gossip_network):
             await write(a, "k", timeout=1)
 
 
+@pytest.mark.long
 async def test_a_member_that_has_left_cannot_wait_for_a_peer(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, _):
         await write(a, "k")
@@ -148,6 +153,7 @@ async def test_a_member_that_has_left_cannot_wait_for_a_peer(gossip_network):
             await keys(a).flush(timeout=1)
 
 
+@pytest.mark.long
 async def test_a_member_that_has_left_skips_no_healthy_peer(gossip_network, caplog):
     async with gossip_network.clusters("a", "b") as (a, b):
         await write(a, "first")
@@ -200,6 +206,7 @@ async def test_a_timeout_must_be_a_number(gossip_network, seconds, error):
 ALONE = "flush confirms writes that only this member has"
 
 
+@pytest.mark.long
 async def test_the_first_flush_after_the_peers_have_vanished_warns(gossip_network, caplog):
     async with gossip_network.clusters("a", "b") as (a, _):
         await write(a, "first")
@@ -212,6 +219,7 @@ async def test_the_first_flush_after_the_peers_have_vanished_warns(gossip_networ
             await gossip_network.wait_agreed()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["leave", "crash", "quorum"])
 async def test_a_member_that_knows_why_it_is_alone_flushes_without_a_warning(
     gossip_network, caplog, end

@@ -62,6 +62,7 @@ async def test_the_largest_value_reaches_a_peer_a_newcomer_and_the_store(gossip_
         assert (keys(c).get("k" * 256), keys(c).get(typed)) == (LARGEST, text)
 
 
+@pytest.mark.long
 async def test_a_large_write_raises_only_while_an_older_member_is_active(
     gossip_network, become_older, caplog
 ):
@@ -87,6 +88,7 @@ async def test_a_capability_that_arrives_late_allows_large_writes(gossip_network
             keys(a).set("k", LARGEST)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fate", ["kept", "replaced", "dropped"])
 async def test_an_older_member_that_joins_later_gets_a_warning_while_a_large_value_is_held(
     gossip_network, become_older, caplog, fate
@@ -160,6 +162,7 @@ async def test_a_member_that_leaves_after_a_burst_hands_it_over(gossip_network, 
         assert "may be lost" not in caplog.text
 
 
+@pytest.mark.long
 async def test_a_dropped_value_leaves_the_store_without_waiting_in_its_backlog(
     gossip_network, monkeypatch
 ):

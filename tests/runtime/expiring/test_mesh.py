@@ -21,6 +21,7 @@ def keys(member: Cluster) -> ExpiringMap:
     return member.expiring("keys", ttl=3600)
 
 
+@pytest.mark.long
 async def test_nothing_runs_before_the_first_write(gossip_network: GossipNetwork) -> None:
     async with gossip_network.clusters("a", "b") as (a, b):
         await keys(a).flush()
@@ -32,6 +33,7 @@ async def test_nothing_runs_before_the_first_write(gossip_network: GossipNetwork
         assert keys(b).get("k") == b"v"
 
 
+@pytest.mark.long
 async def test_a_member_that_declares_no_map_passes_the_keys_on(
     gossip_network: GossipNetwork,
 ) -> None:
@@ -45,6 +47,7 @@ async def test_a_member_that_declares_no_map_passes_the_keys_on(
             assert keys(new).get("k") == b"v"
 
 
+@pytest.mark.long
 async def test_a_member_that_wrote_alone_waits_for_its_cluster(
     gossip_network: GossipNetwork,
 ) -> None:
@@ -56,6 +59,7 @@ async def test_a_member_that_wrote_alone_waits_for_its_cluster(
         assert keys(b).get("old") == b"v"
 
 
+@pytest.mark.long
 async def test_a_flush_waits_for_a_paused_peer_but_not_a_dead_one(
     gossip_network: GossipNetwork,
 ) -> None:
@@ -80,6 +84,7 @@ async def test_an_isolated_member_cannot_flush(gossip_network: GossipNetwork) ->
             await keys(a).flush()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("ahead", "store", "warns"), [(0, None, False), (7200, None, True), (7200, "file", False)]
 )
@@ -97,6 +102,7 @@ async def test_a_peer_with_a_wrong_clock_is_no_heir(
         assert ("has confirmed the expiring keys" in caplog.text) is warns
 
 
+@pytest.mark.long
 async def test_a_write_after_the_first_flush_of_a_drain_is_flushed_too(
     gossip_network: GossipNetwork,
 ) -> None:
@@ -124,6 +130,7 @@ async def test_a_member_is_not_ready_without_the_keys_until_their_holder_fails(
             assert "continuing without all expiring keys" in caplog.text
 
 
+@pytest.mark.long
 async def test_a_flush_waits_for_the_first_join(gossip_network: GossipNetwork) -> None:
     async with gossip_network.cluster("a") as a, gossip_network.cluster("b") as b:
         gossip_network.pause("a")
@@ -136,6 +143,7 @@ async def test_a_flush_waits_for_the_first_join(gossip_network: GossipNetwork) -
             assert keys(a).get("k") == b"v"
 
 
+@pytest.mark.long
 async def test_a_refused_member_cannot_flush(gossip_network: GossipNetwork) -> None:
     async with gossip_network.cluster("a") as a:
         a._driver.readiness.set(Hold.REFUSED, "its key is wrong")

@@ -117,6 +117,7 @@ async def test_the_trouble_ends_once_the_last_missing_key_is_fetched(gossip_netw
         assert b.trouble() is None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("small", SMALL)
 async def test_keys_of_a_store_that_do_not_fit_are_trouble_and_stay_in_the_file(
     gossip_network, small
@@ -134,6 +135,7 @@ async def test_keys_of_a_store_that_do_not_fit_are_trouble_and_stay_in_the_file(
         assert a.trouble() is None
 
 
+@pytest.mark.long
 async def test_records_whose_time_is_over_keep_no_key_of_a_store_out(gossip_network):
     async with gossip_network.cluster("a", store="gossip.db") as a:
         fill(a, 10)

@@ -6,12 +6,12 @@ from tests.runtime.finding.histories import SCENES, play
 from tests.tiers import first_quick
 
 
-@pytest.mark.history(24, quick=1)
+@pytest.mark.history(24, quick=0)
 def test_start_up_keeps_its_promises(gossip_seed):
     play(gossip_seed)
 
 
-@pytest.mark.parametrize("scene", first_quick(3, SCENES))
+@pytest.mark.parametrize("scene", first_quick(1, SCENES))
 @pytest.mark.history(3, quick=1)
 def test_each_scene_keeps_the_promises(gossip_seed, scene):
     play(len(SCENES) * gossip_seed + SCENES.index(scene), scenes=(scene,), steps=1)
@@ -23,5 +23,6 @@ def test_a_history_depends_only_on_its_seed():
     assert digests[0] == digests[1] != digests[2] == digests[3]
 
 
+@pytest.mark.long
 def test_a_load_balancer_that_leads_a_dial_to_a_leaving_member_is_tried_again():
     play(23385534998400, scenes=("restart_seed",), steps=1)

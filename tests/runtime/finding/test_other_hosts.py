@@ -63,6 +63,7 @@ async def test_a_seed_that_has_responded_is_reported_only_if_it_falls_silent(sit
     assert one[0].trouble == trouble
 
 
+@pytest.mark.long
 async def test_a_report_names_the_addresses_of_a_name_and_a_name_without_any(site):
     site.network.set_name("web", *HOSTS)
     site.network.set_name("gone")
@@ -124,6 +125,7 @@ async def test_readiness_waits_while_the_name_server_is_down(site, port):
     assert worker.keys_when_ready == {"flag"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("temporary", "seconds"), [(True, 30), (False, 0)])
 async def test_readiness_waits_for_a_name_no_longer_than_jobs_do(site, temporary, seconds):
     site.network.unresolvable(ONE, temporary=temporary)
@@ -132,6 +134,7 @@ async def test_readiness_waits_for_a_name_no_longer_than_jobs_do(site, temporary
     assert worker.ready_after == pytest.approx(seconds, abs=0.1)
 
 
+@pytest.mark.long
 async def test_another_seed_makes_up_for_a_name_server_that_is_down(site):
     await site.start(ONE)
     site.network.unresolvable("web", temporary=True)
@@ -154,6 +157,7 @@ async def test_any_exception_of_a_lookup_is_a_failed_attempt(site, monkeypatch):
     assert await until(lambda: is_whole(workers))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("port", ["", ":7946"])
 async def test_a_seed_that_is_leaving_does_not_stop_a_start(site, port):
     (seed,) = await site.start(ONE)
@@ -199,6 +203,7 @@ async def test_the_domain_stands_in_only_if_there_are_no_records(gossip_network)
         assert is_temporary(caught.value) is temporary
 
 
+@pytest.mark.long
 async def test_a_service_that_later_leads_to_the_only_pod_is_not_silent(site):
     site.network.add_host("10.96.0.1")
     (worker,) = await site.start(ONE, join=["10.96.0.1"])
@@ -227,6 +232,7 @@ async def test_a_host_that_leaves_does_not_excuse_a_seed_that_has_never_responde
     assert TWO not in text
 
 
+@pytest.mark.long
 async def test_an_isolated_member_finds_new_workers_on_the_hosts_of_its_dead_peers(site):
     seeds = list(HOSTS[:2])
     old = [worker for host in seeds for worker in await site.start(host, join=seeds)]

@@ -59,6 +59,7 @@ async def start_at(site, number, start):
     return worker
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", [5, 127, 300])
 @pytest.mark.parametrize("blocked", [None, "datagrams"])
 async def test_a_lone_member_on_any_port_is_found_by_the_first_join(site, number, blocked):
@@ -81,6 +82,7 @@ async def test_a_neighbour_takes_over_the_signposts(site, is_crash):
     assert last.name in new.view
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("number", "seconds"), [(4, 0), (16, 0), (11, 45)])
 async def test_a_member_without_a_signpost_is_found_on_a_rung_or_by_the_sweep(
     site, number, seconds
@@ -114,7 +116,8 @@ async def test_a_worker_without_seeds_waits_for_its_paused_neighbour(site):
     assert second.keys_when_ready == {"flag"}
 
 
-@pytest.mark.parametrize("count", [8, pytest.param(32, marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("count", [8, 32])
 async def test_the_survivor_of_many_crashes_is_found_a_second_later(site, count):
     workers = await site.start(ONE, count, join=[])
     await trio.sleep(10)

@@ -15,6 +15,7 @@ def dials(site, worker):
     return [each[3] for each in site.network.trace if each[1:3] == ("dial", worker.name)]
 
 
+@pytest.mark.long
 async def test_workers_that_start_together_take_a_port_each_and_form_one_cluster(site):
     workers = await site.start(ONE, 3)
     assert await until(lambda: is_whole(workers))
@@ -71,6 +72,7 @@ async def test_a_member_queries_nobody_without_seeds_or_once_it_has_joined(site)
     assert site.queries(lone) > before[1]
 
 
+@pytest.mark.long
 async def test_a_host_that_is_down_is_dialled_on_one_port_only(site):
     site.network.isolate(ONE)
     (worker,) = await site.start(TWO, join=[ONE])
@@ -78,6 +80,7 @@ async def test_a_host_that_is_down_is_dialled_on_one_port_only(site):
     assert set(dials(site, worker)) == {ONE}
 
 
+@pytest.mark.long
 async def test_a_seed_with_a_port_means_that_port_only(site):
     await site.start(ONE, cluster="bank")
     await site.start(ONE)
@@ -200,6 +203,7 @@ async def test_a_seed_that_is_too_busy_for_beacons_still_holds_a_wrong_key_back(
     assert wrong.ready_after is None
 
 
+@pytest.mark.long
 async def test_a_slow_seed_is_not_dialled_again_while_the_join_waits(site):
     (seed,) = await site.start(ONE)
     with site.network.pause(seed.name):

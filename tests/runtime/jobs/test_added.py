@@ -140,6 +140,7 @@ async def test_a_singleton_in_its_pause_is_not_taken_for_a_removed_job(three):
     assert three[1].jobs()[0].last_outcome == "succeeded"
 
 
+@pytest.mark.long
 async def test_an_error_that_ends_a_call_is_logged(three, caplog):
     with pytest.raises(LocalProtocolError):
         await three[0].run_cron("typo", "0 24 * * *", trio.sleep, 0)
@@ -218,6 +219,7 @@ async def test_a_runner_that_few_members_reach_hands_over_if_it_can(gossip_netwo
     assert runs == [runner if is_alone else bridge] * 15
 
 
+@pytest.mark.long
 async def test_the_last_member_without_a_store_names_the_schedules_that_matter(
     gossip_network, caplog
 ):

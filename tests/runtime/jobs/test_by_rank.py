@@ -40,6 +40,7 @@ async def test_an_isolated_owner_has_no_majority_although_it_sees_all_as_alive(i
         assert ours != is_isolated
 
 
+@pytest.mark.long
 async def test_only_the_owner_runs_a_job(gossip_network):
     async with gossip_network.clusters(*"ab", wire="memberlist") as members:
         works = {member.local.name: Probe() for member in members}
@@ -50,6 +51,7 @@ async def test_only_the_owner_runs_a_job(gossip_network):
     assert [name for name, work in works.items() if work.tokens] == [owner.name]
 
 
+@pytest.mark.long
 async def test_a_returning_owner_does_not_report_the_periods_that_others_may_have_run(
     gossip_network,
 ):
@@ -62,6 +64,7 @@ async def test_a_returning_owner_does_not_report_the_periods_that_others_may_hav
         assert counted("job_missed", a) == 0
 
 
+@pytest.mark.long
 async def test_a_refused_second_call_costs_the_first_no_period(gossip_network):
     async with gossip_network.clusters("a", wire="memberlist") as (a,):
         a.add_every("job", 0.5, work := Probe(0))

@@ -89,6 +89,7 @@ async def test_a_trigger_that_is_cancelled_while_it_waits_runs_nothing(gossip_ne
     assert len(report.runs) == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("trouble", "message"),
     [

@@ -37,6 +37,7 @@ class Callable:
         pass
 
 
+@pytest.mark.long
 def test_only_an_async_def_needs_no_thread(monkeypatch):
     monkeypatch.setattr("trio_gossip._runtime.jobs.threads.Threads.call", call := AsyncMock())
     thing = Callable()
@@ -53,6 +54,7 @@ def test_only_an_async_def_needs_no_thread(monkeypatch):
     play(main)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("returns_zero", [False, True])
 def test_a_function_that_returns_nothing_is_not_called_again_for_lack_of_a_loop(returns_zero):
     mails = []
@@ -80,6 +82,7 @@ def send(mails):
     return len(mails)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("function", [send, lambda mails: str(send(mails))])
 def test_a_function_that_lacks_the_loop_amid_its_work_is_called_once(function):
     mails = []
@@ -93,6 +96,7 @@ def test_a_function_that_lacks_the_loop_amid_its_work_is_called_once(function):
     assert mails == [1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("function", [lambda: nothing(1), lambda: generator()])
 def test_a_blocking_call_does_not_record_work_that_was_only_returned(function):
     with start_member("a", HERE) as member, pytest.raises(JobFailedError, match="TypeError"):
@@ -125,6 +129,7 @@ async def test_a_function_that_uses_its_member_to_make_a_coroutine_runs_on_trio(
     assert "so it is called again" in caplog.text
 
 
+@pytest.mark.long
 async def test_a_result_of_several_lines_may_use_the_member_on_trio(gossip_network):
     report = AsyncMock()
 
@@ -139,6 +144,7 @@ async def test_a_result_of_several_lines_may_use_the_member_on_trio(gossip_netwo
     report.assert_awaited_once()
 
 
+@pytest.mark.long
 async def test_a_function_that_uses_its_member_after_some_work_is_called_once(gossip_network):
     mails = []
 
@@ -170,6 +176,7 @@ def test_a_wrong_function_is_refused_and_logged_on_asyncio(function, caplog):
     assert caplog.text.count("the job 'job' is not offered") == 1
 
 
+@pytest.mark.long
 async def test_a_once_only_function_that_lacks_an_argument_is_refused_on_trio(three):
     with pytest.raises(TypeError, match="cannot be called as a job"):
         await three[0].run_once("job", run_sync, attempts=1)
@@ -228,6 +235,7 @@ async def test_a_plain_function_runs_once_in_a_thread_with_its_context_on_trio(t
     assert rest == ["shop", "job", three[0].local.name]
 
 
+@pytest.mark.long
 def test_functions_of_every_form_run_on_asyncio():
     seen = []
 
@@ -313,6 +321,7 @@ def test_an_exit_in_the_calling_thread_ends_the_run_unless_a_signal_handler_rais
     assert len(runs) == 3
 
 
+@pytest.mark.long
 def test_a_blocking_member_runs_added_jobs_in_threads_of_its_own():
     seen = queue.SimpleQueue()
 
@@ -435,6 +444,7 @@ def test_a_job_that_has_timed_out_does_not_wait_for_other_threads(stuck):
     play(main)
 
 
+@pytest.mark.long
 def test_a_singleton_waits_quietly_for_the_run_of_the_periodic_job_that_it_replaces(stuck, caplog):
     async def main(network):
         async with network.clusters("a") as (a,):
@@ -452,6 +462,7 @@ def test_a_singleton_waits_quietly_for_the_run_of_the_periodic_job_that_it_repla
     assert "is not offered" not in caplog.text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", [("add_every", "job", 0.01), ("add_singleton", "job")])
 def test_a_member_stops_although_the_thread_of_an_added_job_goes_on(kind):
     began, released, ended = (threading.Event() for _ in range(3))

@@ -39,6 +39,7 @@ async def run_with_standby(owner, other):
     return handle, standby
 
 
+@pytest.mark.long
 async def test_the_next_runner_starts_only_once_it_has_the_last_writes(two, flushes):
     owner, other = two
     handle, standby = await run_with_standby(owner, other)
@@ -51,6 +52,7 @@ async def test_the_next_runner_starts_only_once_it_has_the_last_writes(two, flus
     assert standby.tokens
 
 
+@pytest.mark.long
 async def test_a_handover_without_recent_writes_waits_for_no_flush(two, flushes):
     handle, standby = await run_with_standby(*two)
     handle.remove()
@@ -58,6 +60,7 @@ async def test_a_handover_without_recent_writes_waits_for_no_flush(two, flushes)
     assert (flushes.names, len(standby.tokens)) == ([], 1)
 
 
+@pytest.mark.long
 async def test_a_revoked_job_is_released_without_a_flush(two, flushes):
     owner, other = two
     await run_with_standby(owner, other)
@@ -67,6 +70,7 @@ async def test_a_revoked_job_is_released_without_a_flush(two, flushes):
     assert flushes.names == []
 
 
+@pytest.mark.long
 async def test_a_call_ends_quietly_when_its_member_stops_with_unsent_writes(
     gossip_network, two, nursery, flushes
 ):
@@ -80,6 +84,7 @@ async def test_a_call_ends_quietly_when_its_member_stops_with_unsent_writes(
     assert flushes.names == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("succeeds", [True, False])
 async def test_a_call_that_only_waits_gets_the_writes_of_a_success(two, nursery, flushes, succeeds):
     worker, waiter = two
@@ -96,6 +101,7 @@ async def test_a_call_that_only_waits_gets_the_writes_of_a_success(two, nursery,
     flushes.done.set()
 
 
+@pytest.mark.long
 async def test_a_singleton_with_the_key_of_a_finished_job_flushes_only_to_its_successors(
     two, flushes
 ):
@@ -124,6 +130,7 @@ async def test_jobs_that_move_together_share_their_exchanges(monkeypatch, autoju
     assert exchange.await_count == 1
 
 
+@pytest.mark.long
 async def test_a_higher_ranked_member_lets_a_period_finish(two):
     owner, other = two
     other.add_every("job", 0.1, work := Probe())
@@ -133,6 +140,7 @@ async def test_a_higher_ranked_member_lets_a_period_finish(two):
     assert not work.cancelled
 
 
+@pytest.mark.long
 async def test_a_second_runner_cancels_only_the_singleton_job_that_is_stopping_and_not_the_other(
     gossip_network,
 ):
@@ -150,6 +158,7 @@ async def test_a_second_runner_cancels_only_the_singleton_job_that_is_stopping_a
 # -- the return of a substitute -----------------------------------------------------------
 
 
+@pytest.mark.long
 async def test_a_substitute_that_has_seen_another_owner_keeps_waiting(two):
     _, other = two
 
@@ -161,6 +170,7 @@ async def test_a_substitute_that_has_seen_another_owner_keeps_waiting(two):
     assert waiting.cancelled_caught
 
 
+@pytest.mark.long
 async def test_a_substitute_that_has_handed_over_runs_again_when_the_owner_withdraws(two):
     owner, other = two
     other.add_singleton("job", substitute := Probe())
@@ -172,6 +182,7 @@ async def test_a_substitute_that_has_handed_over_runs_again_when_the_owner_withd
     assert len(substitute.tokens) == 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cause", [None, "checks owners", "is stopped"])
 async def test_the_owner_runs_a_job_from_which_a_substitute_may_have_returned_early(two, cause):
     owner, other = two
@@ -195,6 +206,7 @@ async def test_the_owner_runs_a_job_from_which_a_substitute_may_have_returned_ea
 # -- triggers -----------------------------------------------------------------------------
 
 
+@pytest.mark.long
 async def test_a_trigger_that_waits_on_a_runner_that_stops_runs_on_the_next_one(two, nursery):
     owner, other = two
     handle = owner.add_every("job", 3600, first := Probe())
@@ -210,6 +222,7 @@ async def test_a_trigger_that_waits_on_a_runner_that_stops_runs_on_the_next_one(
     assert len(second.tokens) == 1
 
 
+@pytest.mark.long
 async def test_a_trigger_during_the_flush_of_a_removed_job_runs_on_the_next_runner(
     two, nursery, flushes
 ):

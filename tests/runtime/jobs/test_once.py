@@ -84,6 +84,7 @@ async def test_a_member_without_the_tag_only_waits(three, nursery):
     assert (migration.begun, len(migration.returned)) == ([three[2]], 3)
 
 
+@pytest.mark.long
 async def test_a_function_that_swallows_its_cancellation_has_not_succeeded(three):
     async def swallow():
         scope.cancel()
@@ -96,6 +97,7 @@ async def test_a_function_that_swallows_its_cancellation_has_not_succeeded(three
     assert not any(each.is_done for each in three[1].jobs())
 
 
+@pytest.mark.long
 async def test_a_function_that_finishes_in_spite_of_its_cancellation_has_succeeded(three):
     async def finish():
         with trio.move_on_after(0.1):

@@ -39,6 +39,7 @@ async def test_a_singleton_that_raises_as_it_is_stopped_tells_its_caller_and_the
     assert (status(alone).last_outcome, status(alone).failures) == ("raised", 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("again", "outcome"), [(True, "interrupted"), (False, "raised")])
 async def test_only_a_run_with_again_waits_to_see_whether_a_signal_has_caused_its_error(
     alone, again, outcome
@@ -73,6 +74,7 @@ async def test_a_run_that_raises_on_a_leaving_member_does_not_delay_the_leave(al
     assert status(alone).last_outcome == "interrupted"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_stopping", [False, True])
 async def test_a_run_times_out_unless_it_is_stopping_already(alone, is_stopping):
     alone.add_every("job", 0.1, work := Probe(clean_up=0.05), timeout=0.04)
@@ -123,6 +125,7 @@ async def test_a_once_only_job_gives_up_on_its_thread_and_is_not_offered_until_t
     assert status(alone).offers == ("a",)
 
 
+@pytest.mark.long
 async def test_another_member_takes_over_from_a_thread_that_outlasts_its_timeout(two):
     owner, other = two
     owner.add_every("job", 0.5, outlive_cancellation, owner, Future(), timeout=0.1)
@@ -131,6 +134,7 @@ async def test_another_member_takes_over_from_a_thread_that_outlasts_its_timeout
     assert work.tokens
 
 
+@pytest.mark.long
 async def test_a_hung_loop_keeps_a_period_that_is_at_work_but_no_singleton(alone):
     alone.add_every("report", 0.1, report := Probe())
     alone.add_singleton("consume", consume := Probe())
@@ -150,6 +154,7 @@ async def test_a_hung_loop_gives_up_a_period_whose_function_it_has_not_called(al
     assert hung.cancelled
 
 
+@pytest.mark.long
 async def test_the_pauses_of_an_added_singleton_grow_until_it_has_run_for_a_while(
     alone, monkeypatch
 ):
@@ -200,6 +205,7 @@ async def test_ctrl_c_in_an_added_job_ends_the_run_and_leaves_the_member_able_to
     await alone.leave()
 
 
+@pytest.mark.long
 async def test_a_singleton_has_no_span_because_that_would_never_end(alone, monkeypatch):
     monkeypatch.setattr(TRACING, "tracer", tracer := Mock())
     await alone.run_while_owner("consume", Probe(0))

@@ -66,6 +66,7 @@ async def test_only_the_jobs_that_a_member_has_count_against_its_limit(alone, mo
     alone.add_singleton("other", Probe())
 
 
+@pytest.mark.long
 async def test_a_pause_keeps_a_job_listed_as_wanted_but_not_as_offered(alone):
     with jobs_of(alone).resting(JobSpec("job")):
         await trio.sleep(MOMENT)

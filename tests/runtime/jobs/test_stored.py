@@ -19,6 +19,7 @@ async def offer(method, *args, **options):
         await method(*args, **options)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("options", "runs"), [(STORE, 1), ({}, 2)])
 async def test_a_success_survives_a_crash_right_after_the_call(gossip_network, options, runs):
     begun = []
@@ -33,6 +34,7 @@ async def test_a_success_survives_a_crash_right_after_the_call(gossip_network, o
     assert len(begun) == runs
 
 
+@pytest.mark.long
 async def test_a_member_without_a_store_learns_the_records_of_a_file(gossip_network):
     begun = []
 
@@ -48,6 +50,7 @@ async def test_a_member_without_a_store_learns_the_records_of_a_file(gossip_netw
     assert len(begun) == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("catch_up", "late"), [(None, []), (3600, []), (3 * 3600, [0])])
 async def test_a_period_of_an_outage_runs_late_or_is_counted(
     gossip_network, nursery, caplog, catch_up, late
@@ -113,6 +116,7 @@ async def test_tokens_rise_across_a_restart_with_a_clock_that_went_back(gossip_n
         assert await a.run_while_owner("job", read_token) > first
 
 
+@pytest.mark.long
 async def test_a_forgotten_record_leaves_the_file(gossip_network, monkeypatch):
     async def migrate():
         pass

@@ -23,6 +23,7 @@ def slow_store(member):
     return saved
 
 
+@pytest.mark.long
 async def test_a_period_runs_only_once_it_is_stored(alone):
     saved = slow_store(alone)
     alone.add_every("job", 0.1, work := Probe())
@@ -33,6 +34,7 @@ async def test_a_period_runs_only_once_it_is_stored(alone):
     assert work.tokens
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("loss", ["revoked", "stopped"])
 async def test_a_period_does_not_run_if_its_runner_has_lost_the_job_during_the_save(
     gossip_network, alone, nursery, loss
@@ -49,6 +51,7 @@ async def test_a_period_does_not_run_if_its_runner_has_lost_the_job_during_the_s
     assert not work.tokens
 
 
+@pytest.mark.long
 async def test_a_singleton_does_not_wait_for_the_store(alone):
     slow_store(alone)
     with trio.fail_after(1):
@@ -124,6 +127,7 @@ def add_jobs(member, count, function, seconds=0.5):
         member.add_every(str(number), seconds, function)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("_few_places")
 async def test_many_jobs_are_offered_and_started_a_few_at_a_time(gossip_network, monkeypatch):
     offers = Passes(monkeypatch, Board, "offer")
@@ -136,6 +140,7 @@ async def test_many_jobs_are_offered_and_started_a_few_at_a_time(gossip_network,
     assert max(runs.calls.values()) <= PLACES
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("_few_places")
 async def test_an_idle_job_does_not_keep_its_place_from_a_job_that_is_to_run(alone):
     add_jobs(alone, 3 * PLACES, Probe(), seconds=86_400)
@@ -145,6 +150,7 @@ async def test_an_idle_job_does_not_keep_its_place_from_a_job_that_is_to_run(alo
     assert work.tokens
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("_few_places")
 async def test_a_job_whose_record_awaits_acknowledgement_keeps_its_place_and_never_waits_in_line(
     gossip_network, alone, monkeypatch

@@ -80,6 +80,7 @@ def response(position, outcome=Outcome.ANSWERED, text=b""):
     return Answer(FIRST_NUMBER + position, outcome, text)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("outcome", "kind"), [(Outcome.BUSY, "busy"), (Outcome.TOO_LONG, "too large")]
 )
@@ -134,6 +135,7 @@ async def test_a_connection_that_is_not_kept_takes_new_messages_until_it_is_idle
     assert host.sender.open == 0
 
 
+@pytest.mark.long
 async def test_a_connection_that_has_ended_is_freed(autojump_clock, host):
     await host.start_sending(b"x")
     await host.receive(ACCEPTANCE, response(0))

@@ -28,6 +28,7 @@ def is_idle(cluster):
     return not (service._sessions or service._replicas) and service._deadline == float("inf")
 
 
+@pytest.mark.long
 async def test_a_list_is_sorted_and_has_one_entry_for_each_block(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, b, c):
         with b.presence.enter("lobby", "bob", b"x"), a.presence.enter("lobby", "ann"):
@@ -60,6 +61,7 @@ async def test_changes_yields_the_current_list_and_then_only_the_newest(gossip_n
     assert [each async for each in unclosed] == []
 
 
+@pytest.mark.long
 async def test_entries_are_gone_when_the_failure_is_reported(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         with a.presence.enter("lobby", "ann"), b.events() as events:
@@ -72,6 +74,7 @@ async def test_entries_are_gone_when_the_failure_is_reported(gossip_network):
             assert b.presence.list("lobby") == ()
 
 
+@pytest.mark.long
 async def test_a_quick_restart_shows_none_of_the_old_entries_and_learns_the_others(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         with a.presence.enter("lobby", "ann"), b.presence.enter("lobby", "bob"):
@@ -82,6 +85,7 @@ async def test_a_quick_restart_shows_none_of_the_old_entries_and_learns_the_othe
             assert again.presence.list("lobby") == b.presence.list("lobby") == (bob,)
 
 
+@pytest.mark.long
 async def test_a_member_that_joins_is_sent_the_entries(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, _):
         with a.presence.enter("lobby", "ann"):
@@ -103,6 +107,7 @@ async def test_entries_return_after_a_paused_member_was_declared_failed(gossip_n
             assert b.presence.list("lobby") == (ANN,)
 
 
+@pytest.mark.long
 async def test_after_leave_and_join_the_entries_that_remain_return(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         with a.presence.enter("lobby", "ann"), b.presence.enter("lobby", "bob"):
@@ -119,6 +124,7 @@ async def test_after_leave_and_join_the_entries_that_remain_return(gossip_networ
             assert a.presence.list("lobby") == b.presence.list("lobby") == both
 
 
+@pytest.mark.long
 async def test_a_cluster_without_presence_does_not_load_it(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         await gossip_network.restart("b")
@@ -127,6 +133,7 @@ async def test_a_cluster_without_presence_does_not_load_it(gossip_network):
         assert is_idle(b)
 
 
+@pytest.mark.long
 async def test_a_member_without_the_capability_is_sent_nothing(gossip_network, monkeypatch):
     async with gossip_network.clusters("a") as (a,):
         monkeypatch.setattr(Presence, "capability", 0)
@@ -168,6 +175,7 @@ async def test_an_invalid_entry_raises_and_changes_nothing(gossip_network, argum
         assert a.presence.list("r") == ()
 
 
+@pytest.mark.long
 async def test_the_largest_entry_arrives_although_it_fits_no_datagram(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         with a.presence.enter("r" * 255, "w" * 255, bytes(1024)):
@@ -192,6 +200,7 @@ async def test_the_memberlist_and_serf_wires_reject_presence(gossip_network, wir
             a.presence.list("lobby")
 
 
+@pytest.mark.long
 def test_presence_works_on_the_asyncio_network(gossip_seed):
     network = AsyncioNetwork(gossip_seed)
 

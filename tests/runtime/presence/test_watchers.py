@@ -38,6 +38,7 @@ async def test_an_iterator_may_be_closed_twice_before_its_reader_has_woken(gossi
     assert found == [()]
 
 
+@pytest.mark.long
 async def test_only_the_first_watcher_of_a_room_sends_a_hint(gossip_network, monkeypatch):
     hinted = []
     monkeypatch.setattr(service, "round_seconds", lambda _: 20.0)

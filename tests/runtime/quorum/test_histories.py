@@ -27,7 +27,7 @@ CATCHES = [
 SEEDS_SEARCHED = 200
 
 
-@pytest.mark.history(12, quick=1)
+@pytest.mark.history(12, quick=0)
 def test_histories_keep_the_promises(gossip_seed):
     history = play(gossip_seed)
     assert not history.broken, "\n".join(history.story)

@@ -31,6 +31,7 @@ async def test_a_slow_link_keeps_the_lease_up_to_a_bound(
                 await gossip_network.run_for(0.5)
 
 
+@pytest.mark.long
 async def test_a_programs_ping_keeps_its_timeout(gossip_network):
     async with site(gossip_network, (1, 1), HOSTS[:1]) as members:
         with gossip_network.slow(0.3), pytest.raises(PeerUnreachableError, match=r"within 0\.5 s"):

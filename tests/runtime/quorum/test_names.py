@@ -58,6 +58,7 @@ async def test_a_second_host_with_the_referees_answer_stops_in_a_partition(netwo
             assert members["b0"].is_ready is False
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("listened_on", "answer", "is_referee"),
     [

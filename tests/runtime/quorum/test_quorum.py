@@ -50,6 +50,7 @@ def block_connections(network, host):
     return [network.firewall(datagrams=True, **{end: host}) for end in ("source", "target")]
 
 
+@pytest.mark.long
 async def test_without_a_lease_only_local_work_and_direct_calls_go_on(gossip_network):
     async with site(gossip_network, (1, 1), HOSTS[:1]) as members:
         far = members["b0"]
@@ -72,6 +73,7 @@ async def test_without_a_lease_only_local_work_and_direct_calls_go_on(gossip_net
             await far.ask_owner("key", "who", b"", tag="role=b0")
 
 
+@pytest.mark.long
 async def test_a_flush_that_is_waiting_raises_when_the_lease_ends(gossip_network):
     async with site(gossip_network, (1, 2), HOSTS[:1]) as members:
         far = members["b0"]
@@ -83,6 +85,7 @@ async def test_a_flush_that_is_waiting_raises_when_the_lease_ends(gossip_network
             await tokens(far).flush()
 
 
+@pytest.mark.long
 async def test_a_paused_member_is_not_ready_before_any_of_its_tasks_has_run(gossip_network):
     async with site(gossip_network, (1, 1), HOSTS[:1]) as members:
         with gossip_network.pause(members["a0"]):
@@ -113,6 +116,7 @@ async def test_a_referee_serves_within_seconds_and_through_the_healing(gossip_ne
         assert all(readiness)
 
 
+@pytest.mark.long
 async def test_a_lapse_is_logged_with_its_hosts_and_so_is_its_end(gossip_network, caplog):
     async with site(gossip_network, (1, 1, 1), HOSTS) as members:
         await gossip_network.run_for(LEASE)
@@ -125,6 +129,7 @@ async def test_a_lapse_is_logged_with_its_hosts_and_so_is_its_end(gossip_network
     assert "has its quorum again" in caplog.text
 
 
+@pytest.mark.long
 async def test_a_member_is_ready_when_it_has_opened_beside_its_referee(gossip_network):
     was_ready = []
 
@@ -140,6 +145,7 @@ async def test_a_member_is_ready_when_it_has_opened_beside_its_referee(gossip_ne
     assert was_ready == [True]
 
 
+@pytest.mark.long
 async def test_an_outage_of_dns_stops_nobody_even_if_the_name_seems_gone(gossip_network):
     gossip_network.set_name("referee", HOSTS[0])
     async with site(gossip_network, (1, 1), ["referee"]) as members:
@@ -158,6 +164,7 @@ async def test_a_name_of_the_own_host_may_resolve_to_loopback(gossip_network):
         assert member.is_ready
 
 
+@pytest.mark.long
 async def test_stale_neighbours_do_not_vouch_for_each_other(gossip_network):
     async with site(gossip_network, (1, 3), HOSTS[:1]) as members:
         far = [members[name] for name in ("b0", "b1", "b2")]
@@ -192,6 +199,7 @@ async def test_a_member_with_a_blocked_port_does_not_keep_all_others_from_catchi
         assert tokens(referee).get("k") == b"v"
 
 
+@pytest.mark.long
 async def test_shared_state_has_to_come_from_a_listed_host_too(gossip_network):
     async with site(gossip_network, (1, 3), HOSTS[:1]) as members:
         far = [members[name] for name in ("b0", "b1", "b2")]
@@ -211,6 +219,7 @@ async def test_shared_state_has_to_come_from_a_listed_host_too(gossip_network):
             assert member.shared.get("k") == value
 
 
+@pytest.mark.long
 async def test_the_clock_ends_a_lease_even_if_its_timer_is_late(gossip_network, monkeypatch):
     """After a pause, a request or the end of a flush may be handled before any timer."""
     async with site(gossip_network, (1, 1), HOSTS[:1]) as members:
@@ -229,6 +238,7 @@ async def test_the_clock_ends_a_lease_even_if_its_timer_is_late(gossip_network, 
         gossip_network.resume(members["a0"])
 
 
+@pytest.mark.long
 async def test_no_other_member_replaces_a_witness_that_cannot_send_its_keys(gossip_network):
     async with site(gossip_network, (1, 1, 1), HOSTS[:1]) as members:
         network = gossip_network
@@ -248,6 +258,7 @@ async def test_no_other_member_replaces_a_witness_that_cannot_send_its_keys(goss
         assert tokens(members["b0"]).get("k") == b"v"
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 def test_a_last_candidate_without_a_lease_refuses_the_blocking_ask_any():
     with start_member("a", "127.0.0.1:0", quorum=["127.0.0.2"], tags={"role": "web"}) as member:
@@ -258,7 +269,7 @@ def test_a_last_candidate_without_a_lease_refuses_the_blocking_ask_any():
     assert caught.value.reason == "not ready"
 
 
-@pytest.mark.history(4, quick=1)
+@pytest.mark.history(4, quick=0)
 async def test_a_restarted_referee_that_knows_no_other_host_waits_for_the_data(gossip_network):
     async with site(gossip_network, (1, 1), HOSTS[:1], join=HOSTS[:1]) as members:
         tokens(members["b0"]).set("k", b"v")

@@ -33,6 +33,7 @@ async def try_call(cluster, *arguments, **options):
         await cluster.ask(*arguments, **options)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", [NAME, "trio-gossip other", "replica"])
 async def test_only_the_calls_of_replicas_stay_out_of_the_totals(gossip_network, name):
     async with gossip_network.clusters("a", "b") as (a, b):
@@ -57,6 +58,7 @@ async def test_only_the_calls_of_replicas_stay_out_of_the_totals(gossip_network,
             assert a.statistics().call_durations != no_durations
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("name", "share"), [(NAME, 3), ("trio-gossip other", 0)])
 @pytest.mark.parametrize("payload", [b"", b"hang"])
 async def test_a_replica_takes_no_turn_of_ask_any(gossip_network, name, share, payload):
@@ -81,6 +83,7 @@ async def test_a_replica_takes_no_turn_of_ask_any(gossip_network, name, share, p
     assert served[b"b"] == share
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("name", "is_avoided"), [(NAME, False), ("work", True)])
 async def test_a_dial_that_a_replica_gives_up_is_not_hanging(gossip_network, name, is_avoided):
     async with gossip_network.clusters("a", "b") as (a, _):

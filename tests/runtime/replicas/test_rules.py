@@ -96,6 +96,7 @@ def stage(gossip_network):
 # -- loading ----------------------------------------------------------------------------
 
 
+@pytest.mark.long
 async def test_loading_pushes_only_the_earlier_state_and_survives_its_rejection(stage, caplog):
     async with stage() as (real, first, second):
         first.responses = {b"<": b"dold", b"r": b"!KeyError: format"}
@@ -108,6 +109,7 @@ async def test_loading_pushes_only_the_earlier_state_and_survives_its_rejection(
         assert "KeyError: format" in caplog.text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("status", [b"Z", b"", b"u", b"d"])
 async def test_an_unknown_status_is_not_an_empty_state(stage, status):
     async with stage() as (real, first, second):
@@ -123,12 +125,14 @@ async def test_an_unknown_status_is_not_an_empty_state(stage, status):
         assert real.replica.loaded_from is None
 
 
+@pytest.mark.long
 async def test_a_member_without_a_quorum_does_not_start_empty(gossip_network):
     async with gossip_network.cluster("a", quorum=["a", "b", "c"]) as cluster:
         with pytest.raises(CallTimeoutError, match="quorum"):
             await Words(cluster).start(timeout=2)
 
 
+@pytest.mark.long
 async def test_a_holder_that_is_lost_before_the_pull_leaves_a_doubt(stage):
     async with stage() as (real, first, second):
         first.responses[b"<"] = second.status = b"l"
@@ -136,6 +140,7 @@ async def test_a_holder_that_is_lost_before_the_pull_leaves_a_doubt(stage):
             await real.start(timeout=1)
 
 
+@pytest.mark.long
 async def test_the_call_raises_only_if_no_holder_can_make_a_snapshot(stage):
     async with stage() as (real, first, second):
         first.responses[b"<"] = second.responses[b"<"] = b"!OSError: full"
@@ -169,6 +174,7 @@ async def test_mistakes_raise_on_a_lone_member(gossip_network):
             await real.start()
 
 
+@pytest.mark.long
 async def test_a_merge_that_returns_a_coroutine_does_not_count_as_loading(stage):
     async with stage() as (real, first, _):
         first.responses[b"<"] = b"dold"
@@ -176,6 +182,7 @@ async def test_a_merge_that_returns_a_coroutine_does_not_count_as_loading(stage)
             await real.start(merge=lambda _: real.start())
 
 
+@pytest.mark.long
 async def test_deltas_wait_for_the_snapshot_and_one_repair_follows(stage):
     async with stage() as (real, first, second), trio.open_nursery() as nursery:
         first.delays[b"<"] = 1
@@ -188,6 +195,7 @@ async def test_deltas_wait_for_the_snapshot_and_one_repair_follows(stage):
         assert (real.words, first.verbs) == ({b"delta"}, b"<<")
 
 
+@pytest.mark.long
 async def test_a_member_that_has_not_loaded_merges_and_hands_over_but_is_no_holder(stage):
     async with stage() as (real, first, second):
         first.status = b"Z"
@@ -201,6 +209,7 @@ async def test_a_member_that_has_not_loaded_merges_and_hands_over_but_is_no_hold
         assert (second.verbs, second.requests[-1]) == (b"=r", b"rdelta part")
 
 
+@pytest.mark.long
 async def test_loading_goes_on_after_an_error_once_the_call_has_returned(stage):
     async with stage() as (real, first, _):
         first.responses[b"<"] = b"dbad"
@@ -213,6 +222,7 @@ async def test_loading_goes_on_after_an_error_once_the_call_has_returned(stage):
         assert real.replica.loaded_from == first.name
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("payload", [b"hold", b"o" + hashlib.sha256(b"").digest()], ids=["h", "o"])
 async def test_a_hand_over_ends_the_loading(stage, payload):
     async with stage() as (real, first, second):
@@ -224,6 +234,7 @@ async def test_a_hand_over_ends_the_loading(stage, payload):
         assert first.verbs == b"<<"  # the first repair has not waited for the stale pull
 
 
+@pytest.mark.long
 async def test_a_hand_over_that_merge_rejects_is_raised_from_the_call(stage):
     async with stage() as (real, first, second), trio.open_nursery() as nursery:
         first.status = second.status = b"Z"
@@ -232,6 +243,7 @@ async def test_a_hand_over_that_merge_rejects_is_raised_from_the_call(stage):
             await real.start(timeout=1)
 
 
+@pytest.mark.long
 async def test_an_heir_whose_call_raises_tells_of_the_loss(stage, caplog):
     async with stage() as (real, first, second), trio.open_nursery() as nursery:
         first.status = second.status = b"Z"
@@ -241,6 +253,7 @@ async def test_an_heir_whose_call_raises_tells_of_the_loss(stage, caplog):
         assert f"the writes of {first.name} may be lost" in caplog.text
 
 
+@pytest.mark.long
 async def test_a_call_that_is_cancelled_as_it_loads_frees_the_name(stage):
     async with stage() as (real, first, _):
         first.responses[b"<"] = b"dold"
@@ -249,6 +262,7 @@ async def test_a_call_that_is_cancelled_as_it_loads_frees_the_name(stage):
         await real.start()
 
 
+@pytest.mark.long
 async def test_a_panic_in_merge_stops_no_member(stage):
     class Panic(BaseException):
         pass
@@ -261,6 +275,7 @@ async def test_a_panic_in_merge_stops_no_member(stage):
         assert b"Panic" in await first.ask(b">new")
 
 
+@pytest.mark.long
 async def test_a_stop_ends_a_call_without_a_timeout(stage):
     async def start(real):
         with trio.fail_after(20), pytest.raises(LocalProtocolError, match="stopped"):
@@ -276,6 +291,7 @@ async def test_a_stop_ends_a_call_without_a_timeout(stage):
 # -- serving ----------------------------------------------------------------------------
 
 
+@pytest.mark.long
 async def test_a_holder_sends_its_snapshot_only_for_a_pull_whose_digest_differs(stage):
     async with stage(settled=True) as (real, first, _):
         real.words.add(b"word")
@@ -284,6 +300,7 @@ async def test_a_holder_sends_its_snapshot_only_for_a_pull_whose_digest_differs(
         assert responses == [b"h", b"dword", b"d", b"u", b"u"]
 
 
+@pytest.mark.long
 async def test_own_deltas_are_skipped_and_a_bad_one_costs_no_other(stage):
     async with stage(settled=True) as (real, first, _):
         real.replica.publish(b"own")
@@ -293,6 +310,7 @@ async def test_own_deltas_are_skipped_and_a_bad_one_costs_no_other(stage):
         assert (real.words, real.count("replica_delta_failed")) == ({b"good"}, 2)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("payload", "announces"), [(b"rnew", True), (b"hnew", True), (b">new", False), (b"r", False)]
 )
@@ -305,6 +323,7 @@ async def test_a_holder_announces_what_a_repair_has_brought(stage, payload, anno
 # -- repairing --------------------------------------------------------------------------
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("rank", "was_pulled", "announces"), [(0, True, True), (0, False, False), (2, True, False)]
 )
@@ -318,6 +337,7 @@ async def test_the_first_holder_announces_what_it_pulls(stage, rank, was_pulled,
         assert first.verbs == b"<"  # nothing was left to push
 
 
+@pytest.mark.long
 async def test_an_announcement_causes_a_pull_and_nothing_else(stage):
     async with stage(settled=True, rank=0) as (real, first, second):
         await first.ask(b"<")
@@ -328,6 +348,7 @@ async def test_an_announcement_causes_a_pull_and_nothing_else(stage):
         assert (first.verbs, second.verbs) == (b"", b"<")
 
 
+@pytest.mark.long
 async def test_another_holder_stands_in_for_an_announcer(stage):
     async with stage(settled=True) as (_, first, second):
         second.status = b"-"
@@ -336,6 +357,7 @@ async def test_another_holder_stands_in_for_an_announcer(stage):
         assert first.verbs == b"<"
 
 
+@pytest.mark.long
 async def test_a_gap_causes_a_repair(stage, gossip_network):
     async with stage(settled=True) as (_, first, second):
         second.cluster.publish(NAME, b"delta")
@@ -345,6 +367,7 @@ async def test_a_gap_causes_a_repair(stage, gossip_network):
         assert b"<" in first.verbs
 
 
+@pytest.mark.long
 async def test_gaps_cause_one_greeting_to_their_sender(stage, monkeypatch):
     monkeypatch.setattr("trio_gossip._runtime.replicas.replicator.UNREAD_BYTES_DEFAULT", 1000)
     async with stage(settled=True) as (_, _, second):
@@ -356,6 +379,7 @@ async def test_gaps_cause_one_greeting_to_their_sender(stage, monkeypatch):
         assert second.verbs == b"g"
 
 
+@pytest.mark.long
 async def test_a_greeting_is_repeated_until_the_newcomer_lists_its_sender(stage, gossip_network):
     async with stage(settled=True) as (real, _, _), gossip_network.cluster("d", join="a") as d:
         newcomer = Scripted(d, real)
@@ -366,6 +390,7 @@ async def test_a_greeting_is_repeated_until_the_newcomer_lists_its_sender(stage,
         assert newcomer.verbs == b"gg"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("seconds", "starts_meanwhile"), [(10, False), (10, True), (50, False)])
 async def test_a_failed_peer_that_returns_without_a_greeting_causes_a_repair(
     stage, gossip_network, seconds, starts_meanwhile
@@ -383,6 +408,7 @@ async def test_a_failed_peer_that_returns_without_a_greeting_causes_a_repair(
         assert real.words == {b"missed"}
 
 
+@pytest.mark.long
 async def test_a_failed_peer_beyond_the_limit_is_not_remembered(stage, gossip_network, monkeypatch):
     monkeypatch.setattr("trio_gossip._runtime.replicas.replicator._FAILED_MAX", 0)
     async with stage(settled=True) as (real, first, second):
@@ -395,6 +421,7 @@ async def test_a_failed_peer_beyond_the_limit_is_not_remembered(stage, gossip_ne
         assert real.words == set()
 
 
+@pytest.mark.long
 async def test_a_restart_under_the_name_of_a_failed_peer_causes_no_repair(stage, gossip_network):
     async with stage(settled=True) as (_, first, second):
         await gossip_network.crash(second.name)
@@ -405,6 +432,7 @@ async def test_a_restart_under_the_name_of_a_failed_peer_causes_no_repair(stage,
             assert first.verbs == verbs_before
 
 
+@pytest.mark.long
 async def test_a_newcomer_causes_no_repair(stage, gossip_network):
     async with stage(settled=True) as (real, first, _), gossip_network.cluster("d", join="a") as d:
         newcomer = Scripted(d, real)
@@ -412,6 +440,7 @@ async def test_a_newcomer_causes_no_repair(stage, gossip_network):
         assert (first.verbs, newcomer.verbs) == (b"", b"g")
 
 
+@pytest.mark.long
 async def test_a_greeting_from_an_unlisted_member_is_turned_down(stage):
     async with stage(settled=True) as (_, first, _):
         await first.cluster.leave()
@@ -419,6 +448,7 @@ async def test_a_greeting_from_an_unlisted_member_is_turned_down(stage):
         assert await first.ask(b"g") == b"s"
 
 
+@pytest.mark.long
 async def test_a_repair_waits_for_a_distant_first_holder(stage):
     async with stage(settled=True) as (_, first, second):
         first.delays[b"?"] = 1
@@ -427,6 +457,7 @@ async def test_a_repair_waits_for_a_distant_first_holder(stage):
         assert (first.verbs, second.verbs) == (b"<", b"")
 
 
+@pytest.mark.long
 async def test_a_repair_that_passes_over_a_silent_member_is_repeated(stage):
     async with stage(settled=True) as (_, first, second):
         first.delays[b"?"] = 100
@@ -460,6 +491,7 @@ async def test_a_slow_transfer_loads_at_once_and_repairs_at_the_second_attempt(s
         assert (real.words, first.verbs) == ({b"new"}, b"<<<")
 
 
+@pytest.mark.long
 async def test_the_periodic_exchange_pushes_without_an_announcement(stage):
     async with stage(settled=True, interval=3) as (real, first, second):
         real.words.add(b"quiet")
@@ -480,6 +512,7 @@ async def test_a_lone_holder_learns_that_its_state_is_too_large(gossip_network, 
 # -- stopping ---------------------------------------------------------------------------
 
 
+@pytest.mark.long
 async def test_a_stop_cancels_a_repair_and_sends_an_equal_peer_only_a_digest(stage, caplog):
     async with stage(settled=True) as (real, first, _):
         first.delays[b"<"] = 100
@@ -490,6 +523,7 @@ async def test_a_stop_cancels_a_repair_and_sends_an_equal_peer_only_a_digest(sta
         assert "replica" not in caplog.text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("status", "is_lost"), [(b"l", False), (b"-", True)])
 async def test_an_heir_that_rejects_the_state_is_replaced(stage, caplog, status, is_lost):
     async with stage(settled=True) as (real, first, second):
@@ -500,6 +534,7 @@ async def test_an_heir_that_rejects_the_state_is_replaced(stage, caplog, status,
         assert (LOST in caplog.text) == is_lost
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_cut_off", [False, True])
 async def test_a_long_drain_hands_over_again_at_its_end(stage, caplog, is_cut_off):
     async with stage(settled=True) as (real, first, second), trio.open_nursery() as nursery:
@@ -519,6 +554,7 @@ async def test_a_long_drain_hands_over_again_at_its_end(stage, caplog, is_cut_of
         assert ("cut off unfinished work (replica 'words'" in caplog.text) == is_cut_off
 
 
+@pytest.mark.long
 async def test_a_member_that_rejoins_repairs_and_owes_its_state_again(stage, caplog):
     async with stage(settled=True) as (real, first, second):
         await real.cluster.leave()
@@ -530,6 +566,7 @@ async def test_a_member_that_rejoins_repairs_and_owes_its_state_again(stage, cap
         assert "cut off unfinished work (replica 'words'" in caplog.text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("rank", "verbs"), [(0, b""), (2, b"<")])
 async def test_an_heir_repairs_with_the_first_holder(stage, rank, verbs):
     async with stage(settled=True, rank=rank) as (_, first, second):

@@ -52,6 +52,7 @@ def store(tmp_path):
     return tmp_path / "gossip.db"
 
 
+@pytest.mark.long
 def test_the_store_and_the_commands_backup_have_the_state(store, tmp_path):
     back_up(Location(store), tmp_path / "backup.db")
     assert words_in(store) == words_in(tmp_path / "backup.db") == {b"precious"}
@@ -63,6 +64,7 @@ def test_a_flipped_byte_fails_the_check_of_the_configuration(store):
         check_store(str(store), Config.lan(name="a"))
 
 
+@pytest.mark.long
 def test_the_guides_sql_removes_a_saved_replica(store):
     (statement,) = re.findall(r'"(DELETE .+)"', (ROOT / "docs/guides/replicas.md").read_text())
     with closing(sqlite3.connect(store)) as database, database:

@@ -60,6 +60,7 @@ async def test_a_large_cluster_without_topics_and_presence_sends_none(gossip_net
         assert counted("hint_sent", *members) == 0
 
 
+@pytest.mark.long
 async def test_without_hints_a_new_topic_and_a_new_entry_wait_for_the_round(
     gossip_network, lost_hints
 ):
@@ -75,6 +76,7 @@ async def test_without_hints_a_new_topic_and_a_new_entry_wait_for_the_round(
             assert len(b.presence.list("new")) == 1
 
 
+@pytest.mark.long
 async def test_a_message_on_an_old_topic_fetches_the_earlier_ones_of_a_new_topic(
     gossip_network, lost_hints
 ):
@@ -87,6 +89,7 @@ async def test_a_message_on_an_old_topic_fetches_the_earlier_ones_of_a_new_topic
             assert [(await anext(messages)).topic for _ in range(2)] == ["new", "old"]
 
 
+@pytest.mark.long
 async def test_a_member_without_the_capability_does_not_wait(
     gossip_network, lost_hints, monkeypatch
 ):
@@ -100,6 +103,7 @@ async def test_a_member_without_the_capability_does_not_wait(
             assert len(b.presence.list("new")) == 1
 
 
+@pytest.mark.long
 async def test_too_many_changes_for_hints_cause_an_early_round(gossip_network, lost_hints):
     async with gossip_network.clusters(*"ab") as (a, b):
         messages = await start_a_round(a)

@@ -88,6 +88,7 @@ async def test_a_member_that_keeps_failing_is_avoided_until_it_recovers(
         assert (await call_steadily(members[0], 30, wait=wait))[b"c"] >= 5
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("wait", [False, True])
 async def test_members_that_all_fail_are_still_called(gossip_network, wait):
     async with gossip_network.clusters("a", "b", tags=WORKER) as (a, b):

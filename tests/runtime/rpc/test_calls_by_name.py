@@ -33,6 +33,7 @@ class SoldOutError(Exception):
 BUY = Call("buy", int, int, errors=[SoldOutError])
 
 
+@pytest.mark.long
 async def test_errors_declared_errors_and_invalid_requests(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
 
@@ -92,6 +93,7 @@ async def test_calls_that_find_no_member(gossip_network):
         assert outcomes(a, "made") == {("work", it): 1 for it in ("lost", "refused", "timed_out")}
 
 
+@pytest.mark.long
 async def test_unknown_handlers_and_built_in_calls_use_up_no_names(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         await a.forget("c")
@@ -102,6 +104,7 @@ async def test_unknown_handlers_and_built_in_calls_use_up_no_names(gossip_networ
         assert b._call_totals() == []
 
 
+@pytest.mark.long
 async def test_a_stream_is_open_on_both_sides_until_it_times_out(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
 
@@ -123,6 +126,7 @@ async def test_a_stream_is_open_on_both_sides_until_it_times_out(gossip_network)
         assert outcomes(a, "made") == {("follow", "timed_out"): 1}
 
 
+@pytest.mark.long
 async def test_serf_queries(gossip_network):
     async with gossip_network.clusters("a", "b", wire="serf") as (a, b):
 
@@ -137,6 +141,7 @@ async def test_serf_queries(gossip_network):
         assert outcomes(b, "served") == {("parse", "answered"): 1, ("parse", "raised"): 1}
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 def test_threads():
     with start_member("a", "127.0.0.1:0") as a:
@@ -149,6 +154,7 @@ def test_threads():
         assert len(counted(a)) == 4
 
 
+@pytest.mark.long
 @pytest.mark.sockets
 def test_asyncio():
     async def main():

@@ -28,6 +28,7 @@ async def fail_in_nurseries(*errors):
             inner.start_soon(fail, error)
 
 
+@pytest.mark.long
 async def test_a_call_and_a_job_name_the_error_and_keep_the_type_of_its_group(gossip_network):
     async def work(*_):
         await fail_in_nurseries(OSError("disk full"))
@@ -66,6 +67,7 @@ async def test_a_lone_declared_error_arrives_as_itself_and_is_not_logged(gossip_
     assert "raised an error" not in caplog.text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("other", [OSError("disk full"), NotFoundError("z")])
 async def test_a_declared_error_does_not_hide_another_error_in_its_group(gossip_network, other):
     async with gossip_network.clusters("a", "b") as (a, b):
@@ -80,6 +82,7 @@ async def test_a_declared_error_does_not_hide_another_error_in_its_group(gossip_
     assert f"{type(other).__name__}: {other}" in caught.value.remote_message
 
 
+@pytest.mark.long
 def test_a_task_group_on_asyncio_keeps_a_declared_error_too():
     async def missing(url):
         raise NotFoundError(url)

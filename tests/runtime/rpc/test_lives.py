@@ -108,6 +108,7 @@ async def test_a_call_after_a_long_pause_does_not_use_the_stale_connection(gossi
     assert await a.ask("b", "sleep") == b"b"
 
 
+@pytest.mark.long
 async def test_a_call_that_waited_for_a_slot_has_not_begun(gossip_network, members, nursery):
     a, _, c = members
     for _ in range(2):
@@ -122,6 +123,7 @@ async def test_a_call_that_waited_for_a_slot_has_not_begun(gossip_network, membe
     assert [error.may_have_begun for error in errors] == [False]
 
 
+@pytest.mark.long
 async def test_draining_refuses_the_calls_that_wait_for_a_slot(members, nursery):
     a, b, _ = members
     for _ in range(2):

@@ -54,6 +54,7 @@ async def test_its_own_calls_are_served_when_all_members_drain(members, kind):
         await b.ask("a", "sleep")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", KINDS[1:])
 async def test_it_prefers_a_member_that_stays(members, kind):
     a, _ = members
@@ -94,6 +95,7 @@ async def test_a_run_finishes_its_calls(gossip_network, caplog):
     assert (len(answers), caplog.text.count("cut off")) == (10, 0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", KINDS)
 async def test_calls_that_keep_coming_do_not_prolong_the_drain(members, nursery, kind):
     a, b = members

@@ -70,6 +70,7 @@ async def servers(members, key):
     return found
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("reason", [Hold.JOINING, Hold.STORE, Hold.STATE, Hold.EXPIRING])
 async def test_all_callers_agree_on_the_stand_in_and_return_at_once(members, key, reason):
     a, b, c = members
@@ -83,6 +84,7 @@ async def test_all_callers_agree_on_the_stand_in_and_return_at_once(members, key
     assert await servers(members, key) == {"a"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("reason", [Hold.UNRESPONSIVE, Hold.HUNG])
 async def test_a_slow_owner_keeps_its_keys(members, key, reason):
     serve(*members)
@@ -90,6 +92,7 @@ async def test_a_slow_owner_keeps_its_keys(members, key, reason):
     assert await servers(members, key) == {"a"}
 
 
+@pytest.mark.long
 async def test_an_owner_without_a_free_slot_keeps_its_keys_unless_it_is_catching_up(
     members, key, nursery
 ):
@@ -186,6 +189,7 @@ async def test_a_call_returns_to_the_owner_while_the_stand_in_is_unreachable(
         assert await c.ask_owner(key, "who", again=True) == b"a"
 
 
+@pytest.mark.long
 async def test_a_call_that_has_waited_for_its_handler_is_passed_on(members, key, nursery):
     a, b, c = members
     serve(b)

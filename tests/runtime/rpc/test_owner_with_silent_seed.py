@@ -31,6 +31,7 @@ def network(gossip_network):
     return gossip_network
 
 
+@pytest.mark.long
 async def test_a_member_that_has_joined_an_established_peer_takes_its_calls(network):
     async with AsyncExitStack() as stack:
         old = await start(network, stack, "old", "10.0.0.1", [])
@@ -42,7 +43,7 @@ async def test_a_member_that_has_joined_an_established_peer_takes_its_calls(netw
             assert await old.ask_owner(key, "who") == old.owners(key)[0].name.encode()
 
 
-@pytest.mark.history(4, quick=2)
+@pytest.mark.history(4, quick=0)
 async def test_a_hand_over_at_the_moment_of_the_join_reaches_the_new_owner(network, nursery):
     async with AsyncExitStack() as stack:
         old = await start(network, stack, "old", "10.0.0.1", [])
@@ -64,6 +65,7 @@ async def test_a_hand_over_at_the_moment_of_the_join_reaches_the_new_owner(netwo
         await new.wait_ready()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("names", [["first"], ["first", "second", "third"]])
 async def test_first_members_wait_for_a_silent_seed_and_name_it(network, names):
     async with AsyncExitStack() as stack:

@@ -49,6 +49,7 @@ async def test_a_call_waits_for_a_slow_handler(gossip_network, three_members):
     assert 10 <= gossip_network.now - began < 10.1
 
 
+@pytest.mark.long
 async def test_a_raising_or_unknown_handler_fails_only_its_own_call(three_members):
     a, *_ = three_members
     with pytest.raises(AnswerError, match="b: ValueError: no luck"):
@@ -88,6 +89,7 @@ async def test_failure_detection_ends_a_call_across_a_partition(gossip_network, 
     assert await a.ask("b", "slow", b"2") == b"b for a"
 
 
+@pytest.mark.long
 async def test_cancelling_a_call_cancels_its_handler(gossip_network, three_members):
     a, *_, notes = three_members
     with trio.move_on_after(3):
@@ -171,6 +173,7 @@ async def test_an_idle_connection_is_closed_and_reopened_on_demand(gossip_networ
     assert await a.ask("b", "slow") == b"b for a"
 
 
+@pytest.mark.long
 async def test_a_leaving_member_finishes_calls_in_progress(three_members, nursery):
     a, b, *_ = three_members
 
@@ -252,6 +255,7 @@ async def test_a_crash_of_the_caller_cancels_the_handler(gossip_network, three_m
     assert notes == ["b begins 1", "b stops 1"]
 
 
+@pytest.mark.long
 async def test_invalid_calls_and_handler_registrations_are_rejected_locally(three_members):
     a, b, *_ = three_members
     for name, payload in (("", b""), ("a\nb", b""), ("slow", bytes(21 << 20))):

@@ -65,6 +65,7 @@ def counters(member):
     return {name: count for name, count in found.items() if name.startswith("ask")}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "error"),
     [
@@ -266,6 +267,7 @@ async def test_a_handler_is_cancelled_when_its_caller_is_partitioned(
     assert b.notes == ["stopped"]
 
 
+@pytest.mark.long
 async def test_a_call_survives_a_short_pause_of_the_server(gossip_network, members):
     a, _ = members
     assert await a.ask("b", "echo", b"1") == b"1"
@@ -290,6 +292,7 @@ async def test_a_call_fails_unstarted_when_a_firewall_blocks_streams(gossip_netw
     assert counters(b) == {}
 
 
+@pytest.mark.long
 async def test_an_error_with_a_note_is_reported_by_its_type_and_message(members):
     a, b = members
 
@@ -303,6 +306,7 @@ async def test_an_error_with_a_note_is_reported_by_its_type_and_message(members)
         await a.ask("b", "noted")
 
 
+@pytest.mark.long
 async def test_an_oversized_response_fails_only_its_own_call(gossip_network, members):
     _, b = members
 

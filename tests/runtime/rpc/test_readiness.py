@@ -96,6 +96,7 @@ async def test_a_busy_ready_member_is_waited_for_rather_than_one_that_is_not_rea
     assert await web.ask_any("role=worker", "work", wait=True) == b"b"
 
 
+@pytest.mark.long
 async def test_a_ready_member_without_the_handler_does_not_delay_a_waiting_call(members):
     web, a, _ = members
     serve(a)
@@ -105,6 +106,7 @@ async def test_a_ready_member_without_the_handler_does_not_delay_a_waiting_call(
         assert await web.ask_any(WORKER, "work", wait=True) == b"a"
 
 
+@pytest.mark.long
 async def test_a_call_that_waits_for_a_missing_handler_ends_when_a_worker_is_ready(
     members, gossip_network
 ):
@@ -156,6 +158,7 @@ async def test_every_waiting_call_ends_however_readiness_changes(gossip_network,
                 hold(serving[0], None)
 
 
+@pytest.mark.long
 async def test_a_waiting_call_raises_if_it_is_too_large_for_every_member(gossip_network):
     async with (
         gossip_network.clusters("a", "b", tags=WORKER, message_bytes_max=70_000) as (a, b),
@@ -181,6 +184,7 @@ async def test_a_waiting_call_waits_for_a_handler(members, nursery):
         assert await web.ask_any("role=worker", "work", wait=True) == b"a"
 
 
+@pytest.mark.long
 async def test_a_suspect_member_is_called_if_there_is_no_other(gossip_network):
     async with (
         gossip_network.cluster("a", tags=WORKER) as a,
@@ -203,7 +207,7 @@ async def test_the_keys_of_a_member_without_the_handler_go_to_the_next_owner(mem
         assert await web.ask_owner(key, "work") == await a.ask_owner(key, "work") == first.encode()
 
 
-@pytest.mark.history(6, quick=1)
+@pytest.mark.history(6, quick=0)
 async def test_no_call_fails_while_workers_are_replaced(gossip_network, gossip_seed):
     gossip_network.set_faults(latency=0.001 * (1 + gossip_seed % 20))
     served = set()
@@ -391,6 +395,7 @@ def test_a_hung_event_loop_takes_no_calls_and_keeps_its_job_for_a_while():
     network.run(main)
 
 
+@pytest.mark.long
 def test_the_task_of_a_job_ends_quietly_with_its_member():
     network, steps = AsyncioNetwork(0), []
 
@@ -439,6 +444,7 @@ def test_sigterm_lets_a_long_run_finish_and_flushes_what_the_cleanup_sends():
     assert steps == ["begun", "finished"]
 
 
+@pytest.mark.long
 def test_sigterm_during_a_leave_lets_the_run_finish():
     network, steps = AsyncioNetwork(0), []
 

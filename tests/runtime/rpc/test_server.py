@@ -118,6 +118,7 @@ def is_sent_away(peer):
     return isinstance(peer.frames[-1], Refusal)
 
 
+@pytest.mark.long
 async def test_a_further_stranger_displaces_an_idle_one(server, room_for_one, autojump_clock):
     peers = [await connect(server, name) for name in "xy"]
     assert list(map(is_sent_away, peers)) == [True, False]

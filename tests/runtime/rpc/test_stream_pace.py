@@ -66,6 +66,7 @@ async def count_items(network, handler):
             return len([item async for item in items])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("checkpoints", [0, 1, 5])
 async def test_each_item_is_written_before_the_handler_computes_the_next(
     gossip_network, writes, checkpoints
@@ -111,6 +112,7 @@ async def test_another_open_call_does_not_delay_a_slow_handler(gossip_network, w
             assert await count_passes() == alone
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("checkpoints", "seconds", "items_per_pass"), [(0, 0.01, 1), (0, 0.00011, 10), (5, 0.00011, 10)]
 )

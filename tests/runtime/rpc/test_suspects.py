@@ -14,6 +14,7 @@ def answer_with_name(member, called):
         return member.local.name
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("tag", "answering", "missing"),
     [({}, {"a", "b"}, {"c"}), ("name=c", set(), {"c"}), ("name=b", {"b"}, set())],

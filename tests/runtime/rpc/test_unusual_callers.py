@@ -17,6 +17,7 @@ async def echo(question):
     return question.payload
 
 
+@pytest.mark.long
 async def test_a_member_is_served_by_itself_and_after_its_leave(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         b.answers("echo")(echo)
@@ -26,6 +27,7 @@ async def test_a_member_is_served_by_itself_and_after_its_leave(gossip_network):
         assert await a.ask("b", "echo", b"late") == b"late"
 
 
+@pytest.mark.long
 async def test_a_handler_that_leaves_does_not_wait_for_its_own_retried_call(gossip_network):
     async def leave(_):
         await a.leave()

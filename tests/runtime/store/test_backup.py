@@ -102,6 +102,7 @@ def test_a_wrong_target_is_refused_in_one_line(path, monkeypatch, name, message)
     assert files(path.parent) == before
 
 
+@pytest.mark.long
 def test_a_backup_that_a_member_has_opened_is_replaced_again_once_it_is_removed(path, target):
     write(opened(target), "max", flag=b"tried")
     assert f"has used the target as its store ({target}-lock" in refusal("backup", path, target)
@@ -197,6 +198,7 @@ async def test_a_member_that_cannot_save_makes_no_backup(gossip_network):
                 await a.backup("backup.db")
 
 
+@pytest.mark.long
 async def test_a_backup_in_the_kit_stays_on_the_simulated_disk(gossip_network, tmp_path):
     async with gossip_network.cluster("a", store=tmp_path / "gossip.db") as a:
         a.shared.set("key", b"1")

@@ -124,6 +124,7 @@ def test_early_drops_are_bounded_and_take_no_room_from_later_ones(monkeypatch, f
     assert process.backlog.skipped == len(saved_in(location)) == skipped
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("clock_error_ms", [0, SKEW_MS // 2, 20_000])
 @pytest.mark.history(8)
 def test_processes_that_share_a_file_read_the_newest_saved_value(gossip_seed, clock_error_ms):

@@ -55,6 +55,7 @@ async def test_keys_and_deletions_survive_a_crash_of_all_members(gossip_network)
             assert not member.state.items()
 
 
+@pytest.mark.long
 async def test_loading_leaves_the_garbage_collector_on(gossip_network, monkeypatch):
     """Another thread may fork at that moment, and its child would have no collector for life."""
     seen, decode = [], shared_keys.decode_rows
@@ -68,6 +69,7 @@ async def test_loading_leaves_the_garbage_collector_on(gossip_network, monkeypat
     assert set(seen) == {True}
 
 
+@pytest.mark.long
 async def test_a_graceful_stop_loses_nothing_and_needs_no_warning(gossip_network, caplog):
     async with gossip_network.clusters("a", store=STORE) as (a,):
         a.shared.set("key", b"1")
@@ -135,6 +137,7 @@ async def test_a_seed_without_a_file_waits_for_the_keys_that_a_newcomer_brings(g
         assert len(shown(a)) == 8
 
 
+@pytest.mark.long
 async def test_a_worker_gets_what_one_that_it_never_met_saves_later(gossip_network):
     share_file(gossip_network, "old", "new")
     async with (
@@ -147,6 +150,7 @@ async def test_a_worker_gets_what_one_that_it_never_met_saves_later(gossip_netwo
             assert (await anext(changes)).value == b"last words"
 
 
+@pytest.mark.long
 async def test_collected_tombstones_leave_the_file(gossip_network):
     file = share_file(gossip_network, "a")
     limits = {"state_records_max": 4, "state_owner_records_max": 4}
@@ -161,6 +165,7 @@ async def test_collected_tombstones_leave_the_file(gossip_network):
     ).fetchall() == [(4,)]
 
 
+@pytest.mark.long
 async def test_keys_beyond_the_limits_stay_in_the_file(gossip_network, caplog):
     async with gossip_network.cluster("a", store=STORE) as a:
         fill(a, 6)
@@ -173,6 +178,7 @@ async def test_keys_beyond_the_limits_stay_in_the_file(gossip_network, caplog):
     assert caplog.text.count("more shared keys than the limits allow") == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("years", [-50, 1, 200])
 async def test_a_key_written_with_a_wrong_clock_survives_and_can_be_replaced(gossip_network, years):
     async with gossip_network.clusters("a", store=STORE) as (a,):
@@ -193,6 +199,7 @@ async def test_a_key_written_with_a_wrong_clock_survives_and_can_be_replaced(gos
 # -- failures --------------------------------------------------------------------------------------
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cause", ["full", "readonly", "locked"])
 async def test_a_failing_store_is_reported_and_catches_up_afterwards(
     gossip_network, monkeypatch, caplog, cause
@@ -233,6 +240,7 @@ async def test_a_failure_without_a_message_is_reported_by_its_type(gossip_networ
         monkeypatch.undo()
 
 
+@pytest.mark.long
 async def test_the_last_member_warns_if_its_store_fails(gossip_network, caplog):
     file = share_file(gossip_network, "a")
     async with gossip_network.clusters("a", store=STORE) as (a,):
@@ -245,6 +253,7 @@ async def test_the_last_member_warns_if_its_store_fails(gossip_network, caplog):
     assert "stopping with unsaved changes (2)" in caplog.text
 
 
+@pytest.mark.long
 async def test_a_drain_waits_for_a_locked_store(gossip_network, monkeypatch):
     file = share_file(gossip_network, "a")
     async with gossip_network.clusters("a", store=STORE) as (a,), trio.open_nursery() as nursery:
@@ -271,6 +280,7 @@ async def test_a_disk_that_hangs_is_reported_and_does_not_keep_the_member(
     assert "unsaved changes (1)" in caplog.text
 
 
+@pytest.mark.long
 async def test_a_file_that_turns_unusable_is_left_alone_and_its_successor_is_filled(gossip_network):
     file = share_file(gossip_network, "a")
     async with gossip_network.clusters("a", store=STORE) as (a,):
@@ -287,6 +297,7 @@ async def test_a_file_that_turns_unusable_is_left_alone_and_its_successor_is_fil
         assert list(shown(await gossip_network.restart("a"))) == ["early", "late"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("settings", "message"),
     [

@@ -1,5 +1,6 @@
 """What a member makes of the rows in the tables of its store."""
 
+import pytest
 import trio
 
 from tests.runtime.state_holds import counter
@@ -24,6 +25,7 @@ def start(network, **settings):
     return network.cluster("a", store=STORE, cluster="shop", **settings)
 
 
+@pytest.mark.long
 async def test_only_values_whose_keys_are_unused_are_offered_for_restoring(gossip_network):
     file = gossip_network._file("a", STORE)
     aside = {"offered": b"old", "written": b"old", "deletion": None}
@@ -50,6 +52,7 @@ async def test_a_member_starts_although_the_expiring_keys_of_its_store_do_not_fi
         assert a.trouble()[0] == "no room"
 
 
+@pytest.mark.long
 async def test_a_late_file_names_its_keys_that_may_have_been_deleted(gossip_network, caplog):
     file = gossip_network._file("a", STORE)
     write_to(file, "shared", token=row("token", b"valid"))
@@ -69,6 +72,7 @@ async def test_a_late_file_names_its_keys_that_may_have_been_deleted(gossip_netw
             assert any(STORE in text for text in warnings), warnings
 
 
+@pytest.mark.long
 async def test_a_member_that_stops_before_it_has_judged_its_file_saves_no_lineage(gossip_network):
     file = gossip_network._file("a", STORE)
     write_to(file, "shared", token=row("token", b"valid"))

@@ -174,6 +174,7 @@ async def test_a_peer_that_has_read_its_own_store_supplies_the_state(gossip_netw
         assert a.trouble()[1].endswith("changes are kept in memory until it works")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("data", ["a key that keeps changing", "a finished job", "an older build"])
 async def test_a_running_peer_supplies_the_state(gossip_network, monkeypatch, data):
     async with after_a_full_stop(gossip_network) as shop:

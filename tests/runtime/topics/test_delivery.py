@@ -14,6 +14,7 @@ from trio_gossip.codec.messages import Refusal
 from trio_gossip.services._topics import log, publisher, wire
 
 
+@pytest.mark.long
 async def test_a_subscriber_gets_only_messages_published_after_it_subscribed(
     gossip_network,
 ):
@@ -28,6 +29,7 @@ async def test_a_subscriber_gets_only_messages_published_after_it_subscribed(
                 assert await read(there) == []
 
 
+@pytest.mark.long
 async def test_only_members_with_a_subscriber_are_sent_anything(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, b, c):
         with b.subscribe("x", gaps=True) as wanted, c.subscribe("y", gaps=True):

@@ -98,6 +98,7 @@ async def test_a_reset_may_have_swallowed_the_end_of_the_idleness(host):
     assert await arrived(messages) == ["gone"]
 
 
+@pytest.mark.long
 async def test_the_failure_of_an_idle_process_may_be_known_before_its_connection_ends(host):
     process, messages = await follow_idle(host)
     host.report(MemberFailed)

@@ -18,6 +18,7 @@ async def end_process(network, cluster):
     await network.crash(cluster)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_connected", [False, True])
 async def test_a_flush_delivers_to_subscriptions_that_have_not_spread(
     gossip_network, is_connected, monkeypatch
@@ -35,6 +36,7 @@ async def test_a_flush_delivers_to_subscriptions_that_have_not_spread(
             assert counters(b)["topic_delivered"] == 1
 
 
+@pytest.mark.long
 async def test_a_process_that_ends_after_a_flush_causes_no_gap(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         with b.subscribe("t", gaps=True) as messages:
@@ -46,6 +48,7 @@ async def test_a_process_that_ends_after_a_flush_causes_no_gap(gossip_network):
             assert len(b.members()) == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["publishes", "is cut off", "is reset", "disconnects"])
 async def test_a_process_that_may_have_published_after_a_flush_causes_a_gap(gossip_network, how):
     async with gossip_network.clusters("a", "b") as (a, b):
@@ -96,6 +99,7 @@ async def test_a_subscriber_that_fails_during_a_flush_is_reported(gossip_network
         assert len(a.members()) == 1
 
 
+@pytest.mark.long
 async def test_a_member_without_subscriptions_is_asked_only_once(gossip_network, monkeypatch):
     asked, query = [], TopicFlush._query_subscriptions
     monkeypatch.setattr(
@@ -154,6 +158,7 @@ async def test_publishing_past_a_subscriber_that_may_be_running_is_counted(
             )
 
 
+@pytest.mark.long
 async def test_a_first_subscription_that_a_flush_did_not_wait_for_gets_a_gap(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         a.publish("t", b"unheard")

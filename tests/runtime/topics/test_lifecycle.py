@@ -13,6 +13,7 @@ from trio_gossip._runtime.topics.flush import STALLED_SECONDS
 from trio_gossip.testing import AsyncioNetwork
 
 
+@pytest.mark.long
 async def test_by_default_a_gap_is_counted_and_logged_but_not_yielded(gossip_network, caplog):
     async with gossip_network.clusters("a", "b") as (a, b):
         with b.subscribe("t") as messages:
@@ -66,6 +67,7 @@ async def test_a_rolling_update_under_load_has_no_gap(gossip_network):
             assert (await read(of_a, 15), await read(of_b)) == (sent["a"], sent["b"])
 
 
+@pytest.mark.long
 async def test_a_member_publishes_again_after_it_has_rejoined(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         with b.subscribe("t", gaps=True) as messages:
@@ -93,6 +95,7 @@ async def test_a_drain_waits_briefly_for_a_paused_subscriber_and_not_for_others(
         assert "drain_cut" not in counters(a) | counters(c) | counters(d)
 
 
+@pytest.mark.long
 async def test_a_member_that_never_published_leaves_without_a_gap(gossip_network):
     async with gossip_network.clusters("a") as (a,):
         with a.subscribe("t", gaps=True) as messages:
@@ -119,6 +122,7 @@ async def test_a_member_without_the_capability_gets_no_connection_until_upgraded
                 assert await read(messages, 5) == [b"updated"]
 
 
+@pytest.mark.long
 async def test_a_member_that_uses_no_topics_does_not_load_the_service(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         a.publish("t", b"nobody listens")

@@ -45,6 +45,7 @@ async def test_a_restart_after_a_drain_yields_no_gap_even_without_a_leave(gossip
             assert await read(messages, 15) == [b"old", b"new"]
 
 
+@pytest.mark.long
 async def test_a_crash_after_a_graceful_restart_is_a_gap(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         with b.subscribe("t", gaps=True) as messages:

@@ -89,6 +89,7 @@ def test_a_mark_waits_for_the_writes_before_it_and_for_no_later_one():
     assert (b.replica.rows, link.sender.confirmed) == (a.replica.rows, 2)
 
 
+@pytest.mark.long
 def test_a_bulk_load_that_meets_a_comparison_crosses_the_link_once():
     a, b = Peer(), Peer("b")
     link = busy_link(a, b)
@@ -189,6 +190,7 @@ def test_a_mark_is_sent_although_its_writes_were_dropped_while_they_waited():
     assert link.sender.confirmed == 1
 
 
+@pytest.mark.long
 def test_a_comparison_gets_half_of_a_link_whose_buffers_take_any_amount():
     a, new = Peer(), newcomer()
     for key in range(10):
@@ -268,6 +270,7 @@ def run_for(seconds, source, link, writes_per_second):
     return overloaded_at
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "writes_per_second",
     [lambda _: 2, lambda second: 0 if second % 5 else 10],
@@ -286,6 +289,7 @@ def test_an_overload_is_reported_once_it_has_lasted_and_until_the_peer_has_caugh
     assert not link.sender.is_overloaded
 
 
+@pytest.mark.long
 def test_bursts_after_which_the_link_catches_up_are_no_overload():
     a = Peer()
     link = busy_link(a, Peer("b"))
@@ -313,7 +317,7 @@ def test_an_overload_that_follows_a_bulk_load_is_reported():
     assert lag.is_overload
 
 
-@pytest.mark.history(40, quick=1)
+@pytest.mark.history(40, quick=0)
 def test_no_mark_is_confirmed_before_its_writes_and_each_in_the_end(gossip_seed):
     rng = random.Random(gossip_seed)
     a = Peer()

@@ -45,7 +45,7 @@ def check_stages(peer):
         assert keep_ms + 1000 * SKEW > peer.wall_ms()
 
 
-@pytest.mark.history(20, quick=2)
+@pytest.mark.history(20, quick=0)
 def test_digests_and_stages_follow_the_rows(gossip_seed):
     rng = random.Random(gossip_seed)
     a = Peer("a")
@@ -65,6 +65,7 @@ def test_digests_and_stages_follow_the_rows(gossip_seed):
         check_digests(a, rng.choice([-1, int(a.wall_ms()), *keeps]) + rng.choice([0, 1]))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("writes_again", [False, True])
 @pytest.mark.parametrize("key", [KEYS[0], KEYS[-1]], ids=["renewed", "new"])
 def test_ctrl_c_in_a_write_leaves_the_digests_right_and_no_row_for_ever(key, writes_again):

@@ -177,6 +177,7 @@ def test_a_standby_polls_the_member_that_it_waits_for_only_while_the_job_has_no_
     assert [peer.member.name for peer in standby.stalls.polled] == [name]
 
 
+@pytest.mark.long
 def test_a_join_does_not_reevaluate_idle_jobs(monkeypatch):
     world = Boards("a", "b")
     for board in world.boards.values():

@@ -108,6 +108,7 @@ def test_a_woken_runner_does_not_repeat_the_period_of_a_stand_in_that_has_left()
     assert world.observer.missed_periods == []
 
 
+@pytest.mark.long
 def test_a_period_that_was_announced_but_not_started_is_left_to_the_next_runner():
     world = scheduled(periodic(), "ab")
     ((runner, job),) = world.runners("job")
@@ -132,6 +133,7 @@ def test_an_interrupted_run_is_repeated_or_reported_once(end, again):
     assert world.observer.missed_periods == [(1, 110, 110)] * (not again)
 
 
+@pytest.mark.long
 def test_a_run_that_keeps_killing_its_member_is_given_up():
     world, runs = scheduled(spec := periodic(again=True)), []
     for at in range(110, 118):
@@ -166,6 +168,7 @@ def test_a_new_schedule_owes_nothing_before_the_old_one_was_due(length, at, miss
     assert periods(world.work(following)) == [following]
 
 
+@pytest.mark.long
 def test_the_schedule_continues_in_a_new_process_after_a_clock_was_ahead():
     world = scheduled(spec := periodic())
     world.ahead["a"] = 10**6

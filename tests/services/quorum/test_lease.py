@@ -331,6 +331,7 @@ def test_silence_during_a_pause_does_not_count():
     assert run.lost is not None
 
 
+@pytest.mark.long
 @pytest.mark.history(20)
 def test_a_member_serves_only_within_a_lease_of_acks_from_most_hosts(gossip_seed):
     rng = random.Random(gossip_seed)

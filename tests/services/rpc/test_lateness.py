@@ -153,7 +153,7 @@ def after_gap(time, seconds):
     return max(time, 3 + seconds) if time >= 3 else time
 
 
-@pytest.mark.history(20, quick=1)
+@pytest.mark.history(20, quick=0)
 @pytest.mark.parametrize("may_shed", [True, False])
 def test_a_server_recovers_from_a_surge_and_keeps_its_goodput_by_shedding(gossip_seed, may_shed):
     queue = Queue(gossip_seed, rate=500).run(may_shed=may_shed)
@@ -172,7 +172,7 @@ def test_nothing_is_sent_back_below_the_capacity(gossip_seed):
     assert queue.in_time.total() == 950
 
 
-@pytest.mark.history(20, quick=1)
+@pytest.mark.history(20, quick=0)
 def test_patient_calls_end_in_time_beside_a_surge(gossip_seed):
     queue = Queue(gossip_seed, rate=500, patient_share=0.01).run()
     made = Counter(timeout for _, _, timeout in queue.calls)

@@ -134,6 +134,7 @@ def test_calls_before_and_after_the_acceptance_are_stamped_if_the_server_asks(ma
     assert [link.stamp_of(number) for number in (STREAM_BIT, 4, 8)] == [stamp] * 3
 
 
+@pytest.mark.long
 def test_each_frame_of_stamps_directly_precedes_its_first_request(link):
     numbers = [4 * (index + 1) for index in range(2 * STAMPS_PER_FRAME + 1)]
     for number in numbers:
@@ -270,7 +271,7 @@ def serve_oldest(link, runs):
     server.finish(server.started.pop(call.number), Outcome.ANSWERED)
 
 
-@pytest.mark.history(40, quick=1)
+@pytest.mark.history(40, quick=0)
 @pytest.mark.parametrize("drift", [0, 0.05])
 def test_every_call_ends_and_no_handler_runs_twice(gossip_seed, drift):
     rng = random.Random(gossip_seed)

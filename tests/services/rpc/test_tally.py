@@ -69,6 +69,7 @@ def test_latency_leaves_out_refusals_and_reaches_beyond_the_last_bound():
     assert 50 < row["latency_p99"] <= 60
 
 
+@pytest.mark.long
 def test_names_beyond_the_limit_share_a_row():
     tally = CallTally("made")
     for number in range(NAMES_MAX + 3):

@@ -39,6 +39,7 @@ def damaged(rng, data):
     return bytes(found)
 
 
+@pytest.mark.long
 @pytest.mark.history(4)
 def test_damaged_messages_raise_nothing(gossip_seed):
     rng = random.Random(gossip_seed)

@@ -29,6 +29,7 @@ def test_an_unlimited_repetition_needs_exactly_its_least_count(pattern, expected
     assert matches(pattern, "web", Budget()) is expected
 
 
+@pytest.mark.long
 def test_many_copies_of_a_long_class_exhaust_the_budget():
     with pytest.raises(PatternError, match="steps"):
         matches("[" + "w" * 100 + "]{1000}", "w", Budget())

@@ -51,6 +51,7 @@ def test_random_patterns_agree_with_re_where_both_have_the_same_syntax():
         assert matches(pattern, text, Budget()) is bool(re.search(pattern, text)), (pattern, text)
 
 
+@pytest.mark.long
 def test_arbitrary_text_is_matched_or_refused():
     rng = random.Random(1)
     outcomes = set()

@@ -248,6 +248,7 @@ def test_a_malformed_filter_raises_decode_error(data):
         filters.selects([data], "a", {"role": "web"})
 
 
+@pytest.mark.long
 def test_the_patterns_of_a_query_share_one_budget():
     costly = by_tag("role", "a{0,1000}")
     assert filters.selects([costly], "a", {})

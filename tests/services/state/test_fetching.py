@@ -203,6 +203,7 @@ def test_in_flight_fetches_are_limited_per_source_and_in_total():
     assert not world.services["b"]._in_flight
 
 
+@pytest.mark.long
 def test_pending_fetches_are_limited_per_source_and_in_total():
     names = "abcdefgh"
     world = StateWorld(names)

@@ -1,5 +1,7 @@
 """Other comparisons wait for a member's first transfer, but only while it makes progress."""
 
+import pytest
+
 from tests.services.hosts import Hosts
 from trio_gossip.services._state.plane import COMPARED_MAX, FILLING_SILENCE_SECONDS, ignore_result
 from trio_gossip.services._state.records import Scope
@@ -35,6 +37,7 @@ def test_a_fetch_holds_nothing_back_while_its_source_is_silent():
     assert plane.is_filling
 
 
+@pytest.mark.long
 def test_a_handover_or_a_repair_holds_nothing_back():
     _, plane = plane_among("ab")
     plane.hand_over("a", ignore_result)

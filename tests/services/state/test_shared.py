@@ -158,7 +158,7 @@ def test_a_long_value_is_not_kept_after_its_deletion():
 # -- random histories ------------------------------------------------------------------------------
 
 
-@pytest.mark.history(100, quick=5)
+@pytest.mark.history(100, quick=0)
 def test_no_key_is_lost_or_resurrected_despite_clock_skew_and_isolation(gossip_seed):
     assert not SharedModel(gossip_seed).run()
 

@@ -45,6 +45,7 @@ def test_a_correct_cluster_passes_and_exercises_every_applicable_checker():
     assert idle[1] == OF_MEMBERLIST
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("detector", ["memberlist", "evidence"])
 @pytest.mark.history(4)
 def test_small_clusters_cause_no_violation(gossip_seed: int, detector: str):

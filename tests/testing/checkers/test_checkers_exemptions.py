@@ -32,12 +32,14 @@ def run_with_a_moved_member() -> Findings:
     return findings
 
 
+@pytest.mark.long
 def test_the_pings_of_a_name_check_do_not_count_toward_the_probe_rate() -> None:
     findings = run_with_a_moved_member()
     assert not findings.violations
     assert findings.checked["probe-rate"] > 0
 
 
+@pytest.mark.long
 def test_a_name_check_with_too_many_pings_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(conflicts, "PINGS", 30)
     violations = run_with_a_moved_member().violations

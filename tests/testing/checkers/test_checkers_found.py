@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import random
 
+import pytest
+
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.config.settings import Config
 from trio_gossip._model.events import MessageReceived
@@ -70,6 +72,7 @@ def test_engine_time_never_runs_backwards():
     assert 0.0 < stalled <= 2.95 + 1e-9
 
 
+@pytest.mark.long
 def test_broadcasts_are_delivered_after_a_restart_with_a_lost_incarnation():
     """Broadcasts carry the incarnation that their origin started with.
 

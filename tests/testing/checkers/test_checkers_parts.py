@@ -102,6 +102,7 @@ def test_a_malformed_packet_has_no_messages():
 # -- rates and ledger ------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_a_paused_process_has_no_probe_intervals():
     simulation = Simulation(1)
     simulation.start("a")
@@ -147,6 +148,7 @@ def test_the_ledger_records_the_claims_of_each_process_by_incarnation():
     assert ledger.has_left("a", mine.incarnation)
 
 
+@pytest.mark.long
 def test_parts_of_returns_the_connected_components():
     simulation = Simulation(1)
     for name in "abcde":

@@ -58,6 +58,7 @@ def test_revival_pings_to_absent_members_do_not_count_toward_the_probe_rate() ->
     assert findings.checked["probe-rate"] > 0
 
 
+@pytest.mark.long
 def test_unbounded_revival_pings_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(revival, "TRIES", 1000)
     findings, pings = run_with_absent_members()

@@ -86,6 +86,7 @@ def test_the_state_agreement_checker_is_idle_without_summaries() -> None:
     assert "state-agrees" in play(summaries=False).idle()
 
 
+@pytest.mark.long
 def test_the_horizon_of_a_failed_writer_need_not_be_in_the_digest() -> None:
     simulation, findings, attached = formed(state_tombstone_time=20.0)
     simulation.write("a", "gone", b"1")
@@ -137,6 +138,7 @@ def test_an_owner_that_stores_a_forged_record_of_its_key_is_detected() -> None:
     assert findings.counts["state-own"] > 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("scope", Scope, ids=lambda scope: scope.name)
 def test_an_older_record_in_place_of_a_newer_one_is_noticed(scope: Scope) -> None:
     simulation, findings, _ = formed()
@@ -152,6 +154,7 @@ def test_an_older_record_in_place_of_a_newer_one_is_noticed(scope: Scope) -> Non
     assert findings.counts["state-goes-forward"] > 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("collected", [False, True])
 def test_a_deleted_key_that_comes_back_is_noticed(collected: bool) -> None:
     simulation, findings, attached = formed()
@@ -171,6 +174,7 @@ def test_a_deleted_key_that_comes_back_is_noticed(collected: bool) -> None:
     assert findings.counts["deleted-stays-deleted"] > 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("limits", [{"records": 1}, {"owner_records": 1}, {"bytes": 3}])
 def test_a_store_over_its_limits_is_detected(limits: dict[str, int]) -> None:
     simulation, findings, _ = formed()
@@ -183,6 +187,7 @@ def test_a_store_over_its_limits_is_detected(limits: dict[str, int]) -> None:
     assert findings.counts["state-bounded"] > 0
 
 
+@pytest.mark.long
 def test_wrong_usage_accounting_is_detected() -> None:
     simulation, findings, _ = formed()
     simulation.write("a", "k", b"v")
@@ -218,6 +223,7 @@ def test_quiescence_allows_one_fetch_per_plane_and_push_pull_without_summaries(
     assert findings.checked["quiescence"] > 0
 
 
+@pytest.mark.long
 def test_state_traffic_in_an_idle_cluster_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     simulation, findings, attached = formed([Quiescence])
     attached.calm()
@@ -270,6 +276,7 @@ def run_with_reaped_writer(checkers: list[type]) -> Findings:
     return findings
 
 
+@pytest.mark.long
 def test_shared_keys_dropped_with_their_reaped_writer_are_detected(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -282,6 +289,7 @@ def test_shared_keys_dropped_with_their_reaped_writer_are_detected(
     assert run_with_reaped_writer([SharedKeysStay]).counts["shared-keys-stay"] > 0
 
 
+@pytest.mark.long
 def test_a_missing_shared_key_is_tolerated_after_tombstone_collection() -> None:
     simulation, findings, attached = formed([SharedKeysStay])
     simulation.write("a", "k", b"v", shared=True)

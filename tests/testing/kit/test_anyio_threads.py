@@ -34,6 +34,7 @@ class Route:
         return [chunk async for chunk in chunks()]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("serve", [Route.call, Route.stream])
 @pytest.mark.parametrize("steps", range(7))
 def test_a_pause_at_any_step_of_a_call_takes_no_real_time(gossip_seed, serve, steps):
@@ -54,6 +55,7 @@ def test_a_pause_at_any_step_of_a_call_takes_no_real_time(gossip_seed, serve, st
     run(gossip_seed)
 
 
+@pytest.mark.long
 @on_asyncio
 async def test_the_clock_waits_for_a_busy_thread_of_a_paused_process(network):
     route = Route()
@@ -101,6 +103,7 @@ async def test_a_crash_ends_a_call_with_a_limiter_of_its_own(network):
             route.release.set()
 
 
+@pytest.mark.long
 @on_asyncio
 async def test_a_queued_call_does_not_start_during_a_pause(network):
     anyio.to_thread.current_default_thread_limiter().total_tokens = 1
@@ -141,6 +144,7 @@ async def test_the_clock_waits_for_a_thread_that_posts_to_its_paused_process(net
         assert is_working
 
 
+@pytest.mark.long
 @on_asyncio
 async def test_a_cancelled_call_ends_as_on_a_real_loop(network):
     async def waits_for_its_thread():
@@ -172,6 +176,7 @@ async def test_a_call_passes_arguments_and_errors(network):
             await network.create_task("a", run_sync(int, "ff"))
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not hasattr(anyio.lowlevel, "EventLoopToken"), reason="needs anyio 4.11")
 def test_anyio_is_restored_after_a_run(gossip_seed):
     async def method():

@@ -83,6 +83,7 @@ def serve(cluster, function, *args):
         return b"done"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "function",
     [work, work_twice, work_with_a_limiter, partial(in_children, partial(in_children, work))],
@@ -95,6 +96,7 @@ async def test_the_clock_waits_for_a_handlers_threads(gossip_network, function):
         assert not handler_threads._current_holder().seconds_left
 
 
+@pytest.mark.long
 async def test_the_clock_waits_for_typed_and_streaming_handlers(gossip_network):
     double = trio_gossip.Call("double", int, int)
     count = trio_gossip.StreamCall("count", int, int)
@@ -117,6 +119,7 @@ async def test_the_clock_waits_for_typed_and_streaming_handlers(gossip_network):
                 assert [number async for number in numbers] == [0, 1]
 
 
+@pytest.mark.long
 async def test_the_clock_waits_for_more_calls_to_a_program_than_it_has_threads(gossip_network):
     async def main(_):
         async with trio_gossip.open_member() as cluster:
@@ -129,6 +132,7 @@ async def test_the_clock_waits_for_more_calls_to_a_program_than_it_has_threads(g
             nursery.start_soon(a.ask, "a", "work")
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("ten_sleeps_a_call")
 async def test_the_threads_of_a_call_share_one_limit(gossip_network, real_time, release):
     async def poll():
@@ -144,6 +148,7 @@ async def test_the_threads_of_a_call_share_one_limit(gossip_network, real_time, 
             assert real_time.sleeps == 10 * calls
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("ten_sleeps_a_call")
 async def test_calls_that_hang_together_are_awaited_together(gossip_network, real_time, release):
     async with gossip_network.clusters("a") as (a,):
@@ -153,6 +158,7 @@ async def test_calls_that_hang_together_are_awaited_together(gossip_network, rea
     assert real_time.sleeps == 10
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("ten_sleeps_a_call")
 @pytest.mark.parametrize(("rate", "threshold", "sleeps"), [(0, 0.001, 1), (1, 0, 0)])
 def test_the_clocks_own_real_time_is_respected(real_time, release, rate, threshold, sleeps):
@@ -166,6 +172,7 @@ def test_the_clocks_own_real_time_is_respected(real_time, release, rate, thresho
     assert real_time.sleeps == sleeps
 
 
+@pytest.mark.long
 async def test_other_threads_are_not_awaited(gossip_network, nursery, real_time, release):
     async def start_elsewhere():
         nursery.start_soon(block, release)
@@ -178,6 +185,7 @@ async def test_other_threads_are_not_awaited(gossip_network, nursery, real_time,
     assert real_time.sleeps == 0
 
 
+@pytest.mark.long
 async def test_a_cancellation_ends_the_wait(gossip_network, nursery, real_time, release):
     async def abandon():
         async with trio.open_nursery() as children:
@@ -194,6 +202,7 @@ async def test_a_cancellation_ends_the_wait(gossip_network, nursery, real_time, 
     assert real_time.sleeps == 0
 
 
+@pytest.mark.long
 async def test_time_passes_while_a_thread_waits_for_trio(gossip_network):
     async def call_back():
         await trio.to_thread.run_sync(trio.from_thread.run, trio.sleep, 1)
@@ -204,6 +213,7 @@ async def test_time_passes_while_a_thread_waits_for_trio(gossip_network):
         assert await a.ask("a", "work") == b"done"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["pause", "crash"])
 async def test_a_thread_that_ends_after_a_fault_releases_the_clock(gossip_network, release, fault):
     started = trio.Event()
@@ -232,6 +242,7 @@ async def test_a_thread_that_ends_after_a_fault_releases_the_clock(gossip_networ
                 await trio.sleep(1)
 
 
+@pytest.mark.long
 def test_a_run_without_threads_is_not_affected(monkeypatch):
     async def main(network):
         async with network.clusters("a", "b") as (a, b):

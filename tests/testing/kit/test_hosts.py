@@ -47,6 +47,7 @@ def test_the_workers_of_a_host_share_its_ports_its_store_and_its_faults(network)
     network.run(test)
 
 
+@pytest.mark.long
 def test_keys_apply_on_a_shared_host_and_their_file_is_never_written(network, tmp_path):
     Keyring([Key(bytes(32))]).save(path := tmp_path / "cluster.keys")
     before = path.read_text()
@@ -63,6 +64,7 @@ def test_keys_apply_on_a_shared_host_and_their_file_is_never_written(network, tm
     assert path.read_text() == before
 
 
+@pytest.mark.long
 def test_a_firewall_opens_while_a_worker_starts(network):
     async def test():
         async with workers(network, "one", "a"):
@@ -104,6 +106,7 @@ async def test_a_virtual_address_leads_to_each_of_its_hosts(gossip_network):
     assert min(counts) > 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("temporary", "code"), [(True, socket.EAI_AGAIN), (False, socket.EAI_NONAME)]
 )
@@ -120,6 +123,7 @@ async def test_a_name_fails_to_resolve_on_one_host_for_a_while(gossip_network, t
         assert (caught.value.errno, len(await resolve_on_a())) == (code, 2)
 
 
+@pytest.mark.long
 async def test_a_locked_store_is_reported_until_the_fault_ends(gossip_network):
     async with gossip_network.cluster("a", store="gossip.db") as a:
         with gossip_network.lock_store("a"):

@@ -33,6 +33,7 @@ async def disagreement(network):
     return ""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("first", "second", "size"),
     [
@@ -55,6 +56,7 @@ def test_members_join_only_if_their_keys_and_labels_fit(network, first, second, 
     network.run(test)
 
 
+@pytest.mark.long
 def test_another_key_is_named_as_the_cause(network):
     async def test():
         async with programs(network, "a", keyring=Keyring([NEW])):
@@ -94,6 +96,7 @@ def test_a_rotation_reaches_every_member_and_is_not_saved(network, tmp_path):
     assert keyring.list() == Keyring.load(path).list() == (OLD,)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("host", [None, "one"])
 def test_a_key_file_that_only_production_has_is_ignored_with_a_warning(network, host, caplog):
     keys = {
@@ -144,6 +147,7 @@ def test_a_run_with_random_keys_is_repeatable(gossip_seed):
     assert first.trace.diff(second.trace) == ""
 
 
+@pytest.mark.long
 def test_missing_seeds_are_named_only_until_the_members_have_met(network):
     async def test():
         async with programs(network, "a", "b") as (a, b):
@@ -159,6 +163,7 @@ def test_missing_seeds_are_named_only_until_the_members_have_met(network):
     network.run(test)
 
 
+@pytest.mark.long
 def test_an_unreachable_seed_is_not_called_missing(network):
     async def test():
         async with programs(network, "a"):
@@ -169,6 +174,7 @@ def test_an_unreachable_seed_is_not_called_missing(network):
     network.run(test)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", ["127.0.0.1:7946", "127.0.0.2", "[::1]:7946", "localhost"])
 def test_a_loopback_seed_is_named_until_the_members_have_met(network, seed):
     async def test():
@@ -186,6 +192,7 @@ def test_a_loopback_seed_is_named_until_the_members_have_met(network, seed):
     network.run(test)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("joiner", "target"), ["ab", "ba"])
 def test_the_member_with_the_loopback_seed_is_told_where_to_join(network, joiner, target):
     async def test():
@@ -198,6 +205,7 @@ def test_the_member_with_the_loopback_seed_is_told_where_to_join(network, joiner
     network.run(test)
 
 
+@pytest.mark.long
 def test_a_loopback_seed_is_not_blamed_beside_another_seed(network):
     async def test():
         async with programs(network, "a"):
@@ -208,6 +216,7 @@ def test_a_loopback_seed_is_not_blamed_beside_another_seed(network):
     network.run(test)
 
 
+@pytest.mark.long
 def test_seeds_may_come_from_an_iterator(network):
     async def test():
         async with programs(network, "a"), programs(network, "b", join=iter(["a"])):

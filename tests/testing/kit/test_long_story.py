@@ -69,6 +69,7 @@ def test_many_calls_hide_no_fault_and_no_job(keep, calls, monkeypatch):
     assert lines[0].startswith("the trace has dropped") == (keep == 500)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("job", ["tick", "mail-{}"])
 @pytest.mark.parametrize("chapters", [150, 400])
 def test_frequent_jobs_crowd_out_neither_faults_nor_a_rare_job(job, chapters):
@@ -84,6 +85,7 @@ def test_frequent_jobs_crowd_out_neither_faults_nor_a_rare_job(job, chapters):
     assert count_all(lines) == {"fault": chapters, "call": 3 * chapters, "job": 3 * chapters + 1}
 
 
+@pytest.mark.long
 def test_too_many_faults_are_cut_and_counted():
     network = GossipNetwork()
     add_chapters(network.trace, 600, "tick")

@@ -42,6 +42,7 @@ async def test_a_restarted_member_comes_back_above_its_old_incarnation(gossip_ne
         assert starts == ["incarnation=1000", "incarnation=2000"]
 
 
+@pytest.mark.long
 async def test_a_restart_of_a_running_member_kills_it_first(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         again = await gossip_network.restart("b")
@@ -108,6 +109,7 @@ async def test_wait_agreed_requires_current_addresses_and_incarnations(gossip_ne
         assert [each.member("b").address.port for each in (a, c)] == [7951, 7951]
 
 
+@pytest.mark.long
 async def test_a_restart_that_cannot_join_raises_and_keeps_retrying(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, _):
         with gossip_network.isolate("b"):
@@ -150,6 +152,7 @@ async def test_a_paused_member_is_silent_and_catches_up_on_resume(gossip_network
         assert gossip_network.injected == {"pause": 1, "resume": 1}
 
 
+@pytest.mark.long
 async def test_a_member_paused_twice_resumes_when_both_pauses_end(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, _):
         outer, inner = gossip_network.pause("b"), gossip_network.pause("b")
@@ -159,6 +162,7 @@ async def test_a_member_paused_twice_resumes_when_both_pauses_end(gossip_network
         await a.wait_member("b", state="alive")
 
 
+@pytest.mark.long
 async def test_ending_an_old_pause_does_not_resume_a_restarted_member(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, _):
         with gossip_network.pause("b"):
@@ -167,6 +171,7 @@ async def test_ending_an_old_pause_does_not_resume_a_restarted_member(gossip_net
         await a.wait_member("b", state="failed")
 
 
+@pytest.mark.long
 async def test_a_paused_member_buffers_sends_up_to_a_limit_until_it_resumes(
     gossip_network, monkeypatch
 ):
@@ -193,6 +198,7 @@ async def _zip(events, count):
         yield await events.__anext__(), number
 
 
+@pytest.mark.long
 async def test_a_paused_member_accepts_a_connection_and_responds_on_resume(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         done = []
@@ -234,6 +240,7 @@ async def test_a_paused_member_can_be_crashed_restarted_and_shut_down(gossip_net
     assert "resume" not in gossip_network.injected
 
 
+@pytest.mark.long
 async def test_a_restarted_member_does_not_wait_for_one_that_is_paused(gossip_network):
     async with gossip_network.clusters("a", "b", "c"):
         gossip_network.pause("c")

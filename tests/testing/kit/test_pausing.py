@@ -24,6 +24,7 @@ async def tick(ticks, label):
         ticks[label] += 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("opener", ["clusters", "open_member", "restart"])
 async def test_a_pause_stops_handlers_and_added_jobs_until_it_ends(gossip_network, ticks, opener):
     async with AsyncExitStack() as stack:
@@ -59,6 +60,7 @@ async def test_a_pause_stops_handlers_and_added_jobs_until_it_ends(gossip_networ
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("paused", ["a", "b"])
 async def test_what_a_handler_starts_in_another_member_pauses_with_that_one(
     gossip_network, ticks, paused
@@ -85,6 +87,7 @@ async def test_what_a_handler_starts_in_another_member_pauses_with_that_one(
             assert bool(ticks) == (paused == "a")
 
 
+@pytest.mark.long
 async def test_a_task_that_a_handler_starts_in_the_tests_nursery_runs_on(
     gossip_network, ticks, nursery
 ):
@@ -129,6 +132,7 @@ async def test_a_paused_job_takes_no_further_step_when_its_member_is_killed(goss
     assert not ticks
 
 
+@pytest.mark.long
 async def test_a_thread_that_ends_during_a_pause_releases_the_clock(gossip_network, monkeypatch):
     monkeypatch.setattr(trio_tasks, "THREAD_WAIT", float("inf"))  # a held clock would never move
     started = trio.Event()

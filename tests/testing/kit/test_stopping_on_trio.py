@@ -31,6 +31,7 @@ async def save(saved):
         saved.append("data")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["crash", "restart", "paused", "by itself", "terminate"])
 async def test_only_a_graceful_stop_completes_shielded_work(gossip_network, how):
     saved = []
@@ -56,6 +57,7 @@ async def test_only_a_graceful_stop_completes_shielded_work(gossip_network, how)
         assert len(saved) == (2 if how == "terminate" else 0)
 
 
+@pytest.mark.long
 async def test_a_crash_ends_the_shielded_handler_of_that_member_only(gossip_network):
     saved = {"a": [], "b": []}
     async with gossip_network.clusters("a", "b") as (a, b):
@@ -95,6 +97,7 @@ def test_scopes_without_the_private_names_are_left_alone():
     assert not remove_shields([object()])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("to_receiver", [False, True])
 @pytest.mark.parametrize("order", ["abc", "cab", "b"])
 async def test_each_program_has_its_own_receiver(gossip_network, order, to_receiver):
@@ -142,6 +145,7 @@ async def test_a_plain_handler_is_neither_called_nor_left_behind(gossip_network)
         await gossip_network.terminate("a", to_receiver=True)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("function", ["signal", "raise_signal"])
 async def test_a_mock_that_outlasts_its_block_does_not_break_the_next(
     gossip_network, monkeypatch, function

@@ -11,7 +11,6 @@ import pytest
 import trio
 
 import trio_gossip
-from tests.tiers import first_quick
 from trio_gossip import (
     AnswerError,
     Call,
@@ -68,6 +67,7 @@ async def forever(*_):
     await (trio.Event() if trio.lowlevel.in_trio_task() else asyncio.Event()).wait()
 
 
+@pytest.mark.long
 @NETWORKS
 @pytest.mark.parametrize("has_keys", [False, True])
 def test_a_call_and_its_write_are_told_in_order_without_their_data(kind, has_keys):
@@ -89,6 +89,7 @@ def test_a_call_and_its_write_are_told_in_order_without_their_data(kind, has_key
     assert SECRET.decode() not in reported_story(network)
 
 
+@pytest.mark.long
 @NETWORKS
 @pytest.mark.parametrize("block", ["programs", "apps"])
 def test_the_story_of_programs_and_applications_is_told(kind, block):
@@ -120,6 +121,7 @@ def test_the_story_of_programs_and_applications_is_told(kind, block):
     assert story(network, "ready")[-1] == "b is ready"
 
 
+@pytest.mark.long
 async def test_a_crash_names_the_writes_that_no_peer_has(gossip_network):
     async with gossip_network.clusters("a", "b") as (_, b):
         b.shared.set("old", b"1")
@@ -135,6 +137,7 @@ async def test_a_crash_names_the_writes_that_no_peer_has(gossip_network):
     assert told[-2:] == ["b crash", f"b dies before any peer has its change of {keys}"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("names", ["ab", "b"], ids=["flushed", "alone"])
 async def test_a_crash_names_no_write_that_was_flushed_or_had_no_peer(gossip_network, names):
     async with gossip_network.clusters(*names) as members:
@@ -149,6 +152,7 @@ async def test_a_crash_names_no_write_that_was_flushed_or_had_no_peer(gossip_net
     ]
 
 
+@pytest.mark.long
 async def test_a_write_that_a_peer_has_had_is_not_named_although_it_was_replaced(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         a.shared.set("flag", b"old")
@@ -159,6 +163,7 @@ async def test_a_write_that_a_peer_has_had_is_not_named_although_it_was_replaced
     assert "dies" not in reported_story(gossip_network)
 
 
+@pytest.mark.long
 async def test_a_crash_names_nothing_that_no_peer_could_lack(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b), gossip_network.cluster("c") as stranger:
         stranger.shared.set("of another cluster", b"1")
@@ -175,6 +180,7 @@ async def test_a_crash_names_nothing_that_no_peer_could_lack(gossip_network):
     assert "dies" not in reported_story(gossip_network)
 
 
+@pytest.mark.long
 async def test_a_members_own_state_is_not_taken_for_a_write_that_could_be_lost(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, _):
         gossip_network.isolate("a")
@@ -191,6 +197,7 @@ async def test_a_job_without_a_token_is_told(gossip_network):
     assert story(gossip_network, "job") == ["a starts 'mail'", "a finishes 'mail'"]
 
 
+@pytest.mark.long
 async def test_a_crash_says_that_a_store_may_have_the_write(gossip_network):
     async with gossip_network.clusters("a", "b", store="gossip.db") as (a, _):
         gossip_network.isolate("a")
@@ -199,6 +206,7 @@ async def test_a_crash_says_that_a_store_may_have_the_write(gossip_network):
     assert story(gossip_network, "write")[-1].endswith("'flag'; its store may have saved that")
 
 
+@pytest.mark.long
 async def test_data_that_does_not_fit_is_told_without_the_validators_words(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         b.answers(Call("count", request=dict[str, int], response=None))(forever)
@@ -226,6 +234,7 @@ async def test_a_job_that_is_given_up_is_told_without_the_message_of_its_error(g
     assert story(gossip_network, "warning")[-1].endswith("its last run raised ValueError")
 
 
+@pytest.mark.long
 async def test_jobs_with_one_key_and_different_tags_are_no_rivals(gossip_network):
     async with gossip_network.clusters("a", "b") as members:
         for zone, member in zip("12", members, strict=True):
@@ -237,6 +246,7 @@ async def test_jobs_with_one_key_and_different_tags_are_no_rivals(gossip_network
     ]
 
 
+@pytest.mark.long
 async def test_a_flush_that_does_not_succeed_says_why(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, *_):
         seen = a.expiring("seen", ttl=60)
@@ -254,6 +264,7 @@ async def test_a_flush_that_does_not_succeed_says_why(gossip_network):
     ]
 
 
+@pytest.mark.long
 async def test_deletions_expiries_and_refused_writes_are_told(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, _):
         a.shared.set("flag", b"1")
@@ -277,6 +288,7 @@ async def test_deletions_expiries_and_refused_writes_are_told(gossip_network):
     assert told[-1] == "a has its write of the shared key 'large' refused"
 
 
+@pytest.mark.long
 async def test_each_end_of_a_call_is_told_without_the_message_of_its_error(gossip_network):
     lookup = Call("lookup", request=str, response=str, errors=[LookupError])
     async with gossip_network.clusters("a", "b") as (a, b):
@@ -315,6 +327,7 @@ async def test_each_end_of_a_call_is_told_without_the_message_of_its_error(gossi
     assert SECRET.decode() not in reported_story(gossip_network)
 
 
+@pytest.mark.long
 async def test_a_killed_process_tells_nothing_more(gossip_network, nursery):
     async def call(member):
         with suppress(PeerUnreachableError):
@@ -333,6 +346,7 @@ async def test_a_killed_process_tells_nothing_more(gossip_network, nursery):
     ]
 
 
+@pytest.mark.long
 async def test_the_calls_of_serf_are_told(gossip_network):
     async with gossip_network.clusters("a", "b", wire="serf") as (a, b):
 
@@ -349,6 +363,7 @@ async def test_the_calls_of_serf_are_told(gossip_network):
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("gaps", [False, True])
 async def test_a_gap_is_told_whether_or_not_the_subscription_yields_it(gossip_network, gaps):
     async with gossip_network.clusters("a", "b") as (a, b):
@@ -368,7 +383,8 @@ async def test_a_gap_is_told_whether_or_not_the_subscription_yields_it(gossip_ne
     assert warnings == ([] if gaps else ["b logs: a subscription"])
 
 
-@pytest.mark.parametrize("kind", first_quick(1, [GossipNetwork, AsyncioNetwork]))
+@pytest.mark.long
+@pytest.mark.parametrize("kind", [GossipNetwork, AsyncioNetwork])
 @pytest.mark.parametrize("is_fenced", [False, True])
 def test_a_job_is_told_as_it_starts_moves_and_runs_twice(kind, is_fenced):
     network = kind()
@@ -398,6 +414,7 @@ def test_a_job_is_told_as_it_starts_moves_and_runs_twice(kind, is_fenced):
     ]
 
 
+@pytest.mark.long
 @NETWORKS
 def test_the_error_of_a_job_is_told_and_logged_under_the_name_of_its_member(kind):
     network = kind()
@@ -423,6 +440,7 @@ def test_the_error_of_a_job_is_told_and_logged_under_the_name_of_its_member(kind
     assert f"with token {tokens[-1]}" in reported_story(network)
 
 
+@pytest.mark.long
 @NETWORKS
 def test_warnings_are_told_and_logged_as_usual(kind, caplog):
     network = kind()
@@ -439,6 +457,7 @@ def test_warnings_are_told_and_logged_as_usual(kind, caplog):
     assert story(network, "warning") == [f"a logs: {logged[0]}"]
 
 
+@pytest.mark.long
 async def test_changes_of_readiness_are_told_with_their_causes(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, _):
         await a.leave()
@@ -482,7 +501,8 @@ def play_everything(network):
     return network.trace
 
 
-@pytest.mark.parametrize("kind", first_quick(1, [GossipNetwork, AsyncioNetwork]))
+@pytest.mark.long
+@pytest.mark.parametrize("kind", [GossipNetwork, AsyncioNetwork])
 def test_observing_changes_nothing_that_members_do(kind, monkeypatch):
     class NoNarrator:
         def __init__(self, *_):
@@ -535,6 +555,7 @@ def test_folding_tells_members_apart_whose_names_differ_by_a_number():
     assert sum(line.text.endswith("web-2") for line in fold(calls)) == 1
 
 
+@pytest.mark.long
 async def test_the_report_shows_the_end_of_a_long_story_and_then_the_packets(gossip_network):
     async with gossip_network.clusters("a", "b"):
         for _ in range(STORY_LINES):
@@ -548,6 +569,7 @@ async def test_the_report_shows_the_end_of_a_long_story_and_then_the_packets(gos
     assert report[4 + STORY_LINES] == "the last 10 non-packet records:"
 
 
+@pytest.mark.long
 @NETWORKS
 def test_an_unread_message_is_an_event_only_at_members_without_a_program(kind):
     network = kind()

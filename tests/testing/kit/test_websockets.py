@@ -51,6 +51,7 @@ async def test_messages_refusals_and_errors_reach_the_client(network):
                 await client.send("seven")
 
 
+@pytest.mark.long
 @on_asyncio
 async def test_the_end_of_a_process_closes_its_websockets(network):
     async with network.apps(create_app, "a", "b") as site:

@@ -17,6 +17,7 @@ async def echo(question):
     return question.payload
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "start_fault",
     [

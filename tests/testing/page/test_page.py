@@ -247,6 +247,7 @@ def test_a_trace_that_dropped_its_first_records_gets_a_note():
     assert found["names"] == ["c", "a", "b"], "members must be in order of first activity"
 
 
+@pytest.mark.long
 def test_too_many_members_are_refused():
     trace = Trace()
     for number in range(NODES_MAX + 1):

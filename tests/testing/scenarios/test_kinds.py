@@ -97,6 +97,7 @@ LINK_FAULTS = (
 )
 
 
+@pytest.mark.long
 @pytest.mark.history(20)
 def test_overlapping_steps_can_be_undone_in_any_order(gossip_seed: int) -> None:
     rng = random.Random(gossip_seed)
@@ -143,6 +144,7 @@ def test_faults_of_one_direction_combine_with_global_faults() -> None:
     assert simulation.links.between("a", "b") == LinkFaults()
 
 
+@pytest.mark.long
 def test_a_link_cut_by_two_steps_stays_cut_until_both_are_undone() -> None:
     made = stage()
     first = KINDS["isolated"].begin(made, Step(at=1.0, kind="isolated", names=("n01",)))
@@ -154,6 +156,7 @@ def test_a_link_cut_by_two_steps_stays_cut_until_both_are_undone() -> None:
     assert not made.simulation.links.cut_pairs
 
 
+@pytest.mark.long
 def test_each_partition_kind_cuts_the_expected_links() -> None:
     made = stage()
     links = made.simulation.links
@@ -203,6 +206,7 @@ def test_each_restart_kind_starts_with_the_expected_incarnation() -> None:
             )
 
 
+@pytest.mark.long
 def test_a_move_to_an_occupied_port_uses_the_next_free_port() -> None:
     made = stage()
     made.simulation.start("squatter", address=Address("h-n03", 8000))
@@ -212,6 +216,7 @@ def test_a_move_to_an_occupied_port_uses_the_next_free_port() -> None:
     assert made.addresses["n03"].port == 8001
 
 
+@pytest.mark.long
 def test_a_step_for_a_member_that_is_down_is_skipped_and_changes_nothing() -> None:
     made = stage()
     made.simulation.crash("n03")
@@ -233,6 +238,7 @@ def test_a_step_for_a_member_that_is_down_is_skipped_and_changes_nothing() -> No
     assert tokens == {name: process.tokens for name, process in made.simulation.processes.items()}
 
 
+@pytest.mark.long
 def test_crash_steps_are_skipped_once_a_third_of_the_members_is_down() -> None:
     made = stage()
     gone = 0
@@ -245,6 +251,7 @@ def test_crash_steps_are_skipped_once_a_third_of_the_members_is_down() -> None:
     assert gone == NODES - NODES * 2 // 3
 
 
+@pytest.mark.long
 def test_a_one_way_cut_requires_two_running_intermediaries() -> None:
     made = stage()
     for name in made.names[4:]:
@@ -277,6 +284,7 @@ def test_a_join_storm_does_not_raise_the_limit_on_crashes() -> None:
     assert gone == NODES - NODES * 2 // 3
 
 
+@pytest.mark.long
 def test_a_step_that_exceeds_the_mild_loss_limit_is_skipped_unless_excused() -> None:
     made = stage()
     step = Step(at=1.0, kind="loss", amount=0.08, seconds=10.0)
@@ -341,6 +349,7 @@ def test_each_fault_kind_increments_its_injection_counter(
     assert report.injected[hit] > 0
 
 
+@pytest.mark.long
 def test_a_come_back_step_leaves_and_rejoins_with_the_same_process() -> None:
     made = stage()
     process = made.simulation.processes["n02"]
@@ -353,6 +362,7 @@ def test_a_come_back_step_leaves_and_rejoins_with_the_same_process() -> None:
     assert made.simulation.processes["n02"] is process
 
 
+@pytest.mark.long
 def test_the_target_of_a_slander_step_refutes_the_false_claim() -> None:
     made = stage()
     before = made.simulation.processes["n02"].engine.local.incarnation

@@ -113,6 +113,7 @@ def test_unfinished_faults_are_undone_before_the_calm_phase() -> None:
     assert not report.violations, "all members must have rejoined"
 
 
+@pytest.mark.long
 def test_an_engine_exception_is_reported_as_a_violation(monkeypatch) -> None:
     ping = Engine.ping
 
@@ -129,6 +130,7 @@ def test_an_engine_exception_is_reported_as_a_violation(monkeypatch) -> None:
     assert report.digest
 
 
+@pytest.mark.long
 def test_a_cluster_that_never_forms_is_a_violation(monkeypatch) -> None:
     monkeypatch.setattr(Engine, "join", lambda self, address, *, token, now: [])
     report = play(short(nodes=2), checkers=())
@@ -136,6 +138,7 @@ def test_a_cluster_that_never_forms_is_a_violation(monkeypatch) -> None:
     assert "agreement" in report.broken
 
 
+@pytest.mark.long
 def test_the_calm_phase_is_extended_up_to_a_limit_while_views_differ(monkeypatch) -> None:
     """Separated members reconnect at random, so the quiet period is extended, up to a limit."""
     step = Step(at=0.0, kind="isolated", names=("n01",), seconds=100.0)

@@ -49,6 +49,7 @@ def test_a_failure_that_needs_no_step_keeps_none() -> None:
     assert small.calm == small.calm_needed()
 
 
+@pytest.mark.long
 def test_trials_omit_the_steps_and_time_after_the_failure() -> None:
     scenario = large(ISOLATED, CRASH, FLOOD)
     tried: list[Scenario] = []
@@ -65,6 +66,7 @@ def test_trials_omit_the_steps_and_time_after_the_failure() -> None:
     assert small == tried[-1], "the result must be confirmed with the full calm phase"
 
 
+@pytest.mark.long
 def test_a_failure_in_the_calm_phase_keeps_the_full_calm_phase() -> None:
     scenario = large(CRASH)
     small = shrink(scenario, lambda s: s.calm > BRIEF_CALM, failed_at=scenario.seconds + 9.0)
@@ -98,6 +100,7 @@ def test_shrinking_keeps_the_settings_and_faults_that_the_failure_needs() -> Non
     assert step.amount == 32.0, "halving must stop at the smallest amount that fails"
 
 
+@pytest.mark.long
 def test_a_step_is_made_shorter_and_names_fewer_members() -> None:
     step = Step(at=0.0, kind="halves", names=("n00", "n01", "n02", "n03"), seconds=16.0)
     scenario = Scenario(seed=1, nodes=9, seconds=20.0, steps=(step,))
@@ -106,6 +109,7 @@ def test_a_step_is_made_shorter_and_names_fewer_members() -> None:
     assert len(small.steps[0].names) == 1
 
 
+@pytest.mark.long
 def test_shrinking_respects_the_trial_limit_and_repeats_no_trial() -> None:
     calls: list[str] = []
 
@@ -132,6 +136,7 @@ def test_shrinking_is_deterministic() -> None:
     assert fails(shrink(scenario, fails))
 
 
+@pytest.mark.long
 def test_shrinking_tries_other_seeds_when_removing_a_step_hides_the_failure() -> None:
     """The failure depends on randomness, so with fewer steps it needs a different seed."""
     scenario = large(CRASH, seed=2)
@@ -145,6 +150,7 @@ def test_shrinking_tries_other_seeds_when_removing_a_step_hides_the_failure() ->
     assert small.seed == 4
 
 
+@pytest.mark.long
 def test_shrinking_keeps_an_explicit_calm_duration() -> None:
     scenario = attrs.evolve(large(CRASH), calm=11.0)
     assert shrink(scenario, lambda s: "crash" in kinds(s)).calm == 11.0

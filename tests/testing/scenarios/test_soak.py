@@ -108,6 +108,7 @@ def failing_play(scenario: Scenario) -> Report:
     return report
 
 
+@pytest.mark.long
 def test_a_failing_run_is_shrunk_shown_and_saved(monkeypatch, tmp_path) -> None:
     monkeypatch.setattr(soak, "play", failing_play)
     seed = next(n for n in range(100) if soak.run_seed(n).violations)
@@ -243,6 +244,7 @@ def test_the_seed_range_stops_at_the_largest_valid_seed(monkeypatch) -> None:
         given.clear()
 
 
+@pytest.mark.long
 def test_a_scenario_that_cannot_be_saved_is_printed(monkeypatch, tmp_path) -> None:
     monkeypatch.setattr(soak, "play", failing_play)
     seed = next(n for n in range(100) if soak.run_seed(n).violations)

@@ -81,6 +81,7 @@ def test_a_connection_to_a_killed_process_is_refused(two: Simulation) -> None:
     assert outcome(two) == "refused"
 
 
+@pytest.mark.long
 def test_a_connection_to_a_paused_process_is_established_but_stalls(two: Simulation) -> None:
     two.pause("b")
     assert outcome(two) == "stalled"
@@ -99,6 +100,7 @@ def test_a_connection_to_a_crashed_host_times_out(two: Simulation) -> None:
     assert outcome(two) == "silent, timed_out"
 
 
+@pytest.mark.long
 def test_a_restarted_host_refuses_connections_after_its_process_is_killed(two: Simulation) -> None:
     two.crash("b", host=True)
     two.start("b")
@@ -128,6 +130,7 @@ def test_a_connection_is_refused_if_the_process_dies_while_connecting(two: Simul
     assert probe.outcome == "refused"
 
 
+@pytest.mark.long
 def test_a_paused_process_accepts_connections_up_to_the_backlog_limit(two: Simulation) -> None:
     two.pause("b")
     probes = stream_ping(two, "a", "b", BACKLOG_MAX + 40)
@@ -162,6 +165,7 @@ def send(simulation: Simulation, count: int) -> None:
         simulation.do("a", "send", "b", b"x")
 
 
+@pytest.mark.long
 def test_port_unreachable_is_limited_to_a_burst_of_six_then_one_per_second() -> None:
     simulation = cluster("a", "b", "c", detector="memberlist")  # slower to declare a failure
     simulation.run(5.0)
@@ -244,6 +248,7 @@ def test_port_unreachable_is_not_reported_when_undeliverable_or_disabled(how: st
     assert refusal_count(simulation) == len(watch.notices) == 0
 
 
+@pytest.mark.long
 def test_a_stream_times_out_on_a_host_crash_but_ends_quickly_on_a_process_crash() -> None:
     errors = []
     for host in (False, True):
@@ -263,6 +268,7 @@ def test_a_stream_times_out_on_a_host_crash_but_ends_quickly_on_a_process_crash(
     assert soon < 1.0 < late
 
 
+@pytest.mark.long
 def test_a_member_on_a_crashed_host_is_declared_failed() -> None:
     simulation = cluster("a", "b", "c")
     simulation.crash("b", host=True)

@@ -46,7 +46,7 @@ def encode_as_go(claim):
     return data.replace(short, b"\xb0" + bytes(10) + b"\xff\xff" + short[1:])
 
 
-@pytest.mark.history(3, quick=1)
+@pytest.mark.history(3, quick=0)
 def test_all_traffic_sent_under_faults_is_valid_for_memberlist(gossip_seed):
     simulation, go = formed(gossip_seed, loss=0.1, duplicate=0.05)
     for number in range(400):
@@ -78,6 +78,7 @@ def test_a_16_byte_address_keeps_its_encoding_in_gossip_and_push_pull():
     assert {len(host) for host, _ in go.addresses[b"go"]} == {16}
 
 
+@pytest.mark.long
 def test_a_conflicting_address_for_a_live_member_is_not_gossiped():
     simulation, go = formed()
     mine = simulation.processes[NAMES[3]].address
@@ -88,6 +89,7 @@ def test_a_conflicting_address_for_a_live_member_is_not_gossiped():
     assert simulation.processes[NAMES[0]].engine.member(NAMES[3]).address == mine
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("versions", [b"", b"\1\5\2", b"\1\5\2\0\0", bytes(6), b"\5\1\2\0\0\0"])
 def test_an_alive_message_with_invalid_versions_is_not_gossiped(versions):
     simulation, go = formed()
@@ -97,6 +99,7 @@ def test_an_alive_message_with_invalid_versions_is_not_gossiped(versions):
     assert b"go" not in go.addresses
 
 
+@pytest.mark.long
 async def test_a_joiner_with_a_taken_name_fails_without_announcing_itself(autojump_clock):
     network = MemoryNetwork()
 

@@ -66,7 +66,7 @@ class Agent(GoMember):
         assert len(data) < {EVENT: 512, QUERY: 1024, RESPONSE: 1024}.get(kind, 400)
 
 
-@pytest.mark.history(3, quick=1)
+@pytest.mark.history(3, quick=0)
 def test_all_traffic_sent_under_faults_is_safe_for_serf_agents(gossip_seed):
     simulation = Simulation(gossip_seed, loss=0.1, duplicate=0.05)
     agent = Agent(simulation)

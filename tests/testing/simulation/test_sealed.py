@@ -70,6 +70,7 @@ def test_observers_see_plaintext_packets_but_links_carry_only_ciphertext() -> No
     assert not any(b"in the clear" in each for each in capture.on_links)
 
 
+@pytest.mark.long
 def test_a_reliable_message_arrives_intact_and_is_encrypted_on_the_stream() -> None:
     simulation, capture = two()
     simulation.join("b", "a")
@@ -123,6 +124,7 @@ def test_an_unencrypted_packet_is_counted_and_never_reaches_the_engine() -> None
     assert simulation.processes["a"].engine.statistics().counters == before
 
 
+@pytest.mark.long
 def test_replayed_packets_are_dropped() -> None:
     simulation = sealed_cluster(1, NAMES)
     capture = Capture()
@@ -152,6 +154,7 @@ def test_a_paused_member_handles_no_handshake_or_packet_until_resumed() -> None:
     assert simulation.agree()
 
 
+@pytest.mark.long
 def test_a_restarted_member_keeps_its_keys_and_gets_a_new_boot_id() -> None:
     simulation, capture = two()
     simulation.join("b", "a")
@@ -181,6 +184,7 @@ def test_a_stream_that_is_cut_in_its_handshake_fails_at_both_ends() -> None:
     assert not open_streams(simulation, simulation.processes["b"])
 
 
+@pytest.mark.long
 def test_a_refusal_sent_before_the_handshake_completes_is_delivered() -> None:
     """An engine at its stream limit refuses immediately, before the prefaces are exchanged."""
     simulation, _ = two()

@@ -93,6 +93,7 @@ def test_removing_a_member_during_a_round_skips_no_other_member(
     assert sorted(walk(table, rng, total - 1)) == sorted(entry.member.name for entry in table)
 
 
+@pytest.mark.long
 def test_the_first_two_targets_of_a_round_are_random() -> None:
     tables = [table_of(7, seed) for seed in range(600)]
     starts = [tuple(walk(table, rng, 2)) for table, rng in tables]
@@ -137,6 +138,7 @@ def test_selection_returns_nothing_if_no_member_matches_or_none_is_requested() -
     assert table.pick(0, accept_any, rng) == []
 
 
+@pytest.mark.long
 def test_every_member_is_picked_about_equally_often() -> None:
     table, rng = table_of(24)
     for member in members(34)[24:]:

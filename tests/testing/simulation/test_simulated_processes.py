@@ -18,6 +18,7 @@ CODEC = NativeCodec()
 # -- processes --------------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_a_resumed_process_receives_queued_packets_at_once_and_counts_a_stall() -> None:
     simulation = cluster("a", "b", "c")
     seen: list[float] = []
@@ -72,6 +73,7 @@ def test_a_full_inbox_loses_the_newest_packet() -> None:
     assert simulation.processes["a"].packets_waiting == 2
 
 
+@pytest.mark.long
 def test_a_slow_process_builds_no_backlog_and_the_cluster_converges() -> None:
     simulation = cluster("a", "b", "c", "d")
     simulation.slow("a", 0.02)
@@ -82,6 +84,7 @@ def test_a_slow_process_builds_no_backlog_and_the_cluster_converges() -> None:
     assert simulation.agree()
 
 
+@pytest.mark.long
 def test_a_clock_that_jumps_forward_is_a_stall_and_one_that_drifts_is_not() -> None:
     simulation = cluster("a", "b", "c")
     simulation.skew("a", rate=1.01)
@@ -140,6 +143,7 @@ def test_a_reliable_message_arrives_whole_and_in_order() -> None:
     assert open_streams(simulation, simulation.processes["a"]) == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["dial_refuse", "dial_hang", "stream_cut"])
 def test_a_stream_fault_is_reported_and_leaves_no_stream_open(fault: str) -> None:
     simulation = cluster("a", "b")
@@ -154,6 +158,7 @@ def test_a_stream_fault_is_reported_and_leaves_no_stream_open(fault: str) -> Non
         assert open_streams(simulation, process) == 0
 
 
+@pytest.mark.long
 def test_a_stream_interrupted_by_a_cut_fails_even_after_the_link_heals() -> None:
     simulation = cluster("a", "b")
     token = simulation.command("a", "send_reliable", "b", b"x" * 1_000_000)
@@ -169,6 +174,7 @@ def test_a_stream_interrupted_by_a_cut_fails_even_after_the_link_heals() -> None
     assert simulation.agree()
 
 
+@pytest.mark.long
 def test_connecting_over_a_cut_link_hangs_until_the_timeout() -> None:
     simulation = cluster("a", "b", "c")
     simulation.links.cut([("a", "b")])

@@ -260,6 +260,7 @@ def test_one_config_starts_many_members_with_their_own_names_and_overrides() -> 
         assert process.config == Config.wan(name=name, probe_interval=9.0)
 
 
+@pytest.mark.long
 def test_the_cluster_converges_after_a_forged_alive_for_an_unknown_member() -> None:
     simulation = cluster("a", "b")
     forged = Alive(5, "ghost", Address("h-ghost", 7946), b"", bytes((1, 1, 1, 0, 0, 0)))

@@ -97,6 +97,7 @@ def test_every_observer_hook_is_called_and_observing_does_not_change_the_run() -
     )
 
 
+@pytest.mark.long
 def test_a_trace_prints_as_a_log_and_diff_finds_the_first_difference() -> None:
     traces = []
     for crash_at in (5.0, 6.0):

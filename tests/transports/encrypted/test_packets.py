@@ -102,6 +102,7 @@ def test_the_boot_id_changes_before_counter_overflow_without_packet_loss():
     assert [data for _, data in wire.delivered] == [b"the last", b"the first"]
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="os.fork is not available")
 @pytest.mark.filterwarnings("ignore:This process:DeprecationWarning")
 def test_a_forked_child_has_a_new_boot_id_and_no_sessions():

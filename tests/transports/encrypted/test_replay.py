@@ -95,6 +95,7 @@ def test_replays_are_rejected_after_a_sender_is_forgotten_and_readmitted():
     assert play(wire, wire.recorded[start:]) == 0
 
 
+@pytest.mark.long
 def test_replayed_welcomes_and_resets_change_no_session():
     wire = later()
     a = wire.at[A]

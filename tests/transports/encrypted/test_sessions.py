@@ -102,6 +102,7 @@ def test_a_reset_from_a_third_member_does_not_end_the_session():
 # -- bounds -----------------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_a_flood_of_hellos_fills_the_table_of_newcomers_only(monkeypatch):
     monkeypatch.setattr(senders, "NEWCOMERS_MAX", 16)
     _, a, b = session()

@@ -213,6 +213,7 @@ def test_invalid_store_operations_raise_and_the_repr_omits_the_key():
     assert Key(K1).text not in repr(store)
 
 
+@pytest.mark.long
 async def test_transports_expose_the_keyring_of_the_encrypting_layer():
     network = MemoryNetwork()
     transport = sealing(network, "a")

@@ -40,11 +40,13 @@ def trace(seed, *, noise=0):
     return run(main)
 
 
+@pytest.mark.long
 def test_the_same_seed_gives_the_same_trace_regardless_of_other_links():
     """Trio runs tasks in any order, so one link's faults must not depend on other links."""
     assert trace(1) == trace(1) == trace(1, noise=3)
 
 
+@pytest.mark.long
 def test_different_or_random_seeds_give_different_traces():
     traces = [trace(seed) for seed in (0, 1, 2, None, None)]
     assert all(one != other for one, other in itertools.combinations(traces, 2))
@@ -52,6 +54,7 @@ def test_different_or_random_seeds_give_different_traces():
     assert MemoryNetwork(7).seed == 7
 
 
+@pytest.mark.long
 async def test_combined_faults_occur_at_about_their_configured_rates():
     network, left, right = hosts(loss=0.3, duplicate=0.3, reorder=0.3, inbox_limit=10_000)
     for _ in range(5000):

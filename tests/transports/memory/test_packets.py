@@ -154,6 +154,7 @@ async def test_a_packet_to_an_unbound_address_is_refused_after_the_round_trip():
     assert network.statistics().refused == sender.statistics().refused == 1
 
 
+@pytest.mark.long
 async def test_the_refusals_kept_are_bounded():
     network, sender, _ = hosts()
     for number in range(200):

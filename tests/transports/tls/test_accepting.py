@@ -102,6 +102,7 @@ async def test_unaccepted_streams_are_bounded_and_none_is_lost(monkeypatch, pair
     assert pair.right.statistics().streams_accepted == 6
 
 
+@pytest.mark.long
 async def test_accept_is_a_checkpoint_and_loses_no_stream_when_cancelled(pair):
     for _ in range(2):
         await pair.dial("b")
@@ -162,6 +163,7 @@ async def test_an_inner_transport_error_propagates_to_accept_stream():
                     await ours.accept_stream()
 
 
+@pytest.mark.long
 async def test_an_unexpected_exception_ends_only_the_affected_handshake(caplog, pair):
     accepter = pair.right._accepter
     real = accepter._secure
@@ -179,6 +181,7 @@ async def test_an_unexpected_exception_ends_only_the_affected_handshake(caplog, 
     assert "ZeroDivisionError" in caplog.text
 
 
+@pytest.mark.long
 async def test_a_clean_close_gives_eof_and_truncation_breaks_the_stream(pair):
     ours, theirs = await pair.connect("b")
     await ours.send_all(b"all")
@@ -193,6 +196,7 @@ async def test_a_clean_close_gives_eof_and_truncation_breaks_the_stream(pair):
         await theirs.receive_some(10)
 
 
+@pytest.mark.long
 async def test_closing_waits_a_second_at_most_for_a_peer_that_does_not_read(pair):
     ours, _theirs = await pair.connect("b")
 
@@ -227,6 +231,7 @@ async def test_reloaded_certificates_apply_only_to_new_connections():
         assert pair.left.statistics().reloads == pair.right.statistics().reloads == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("who", ["left", "right"])
 async def test_a_reload_that_changes_the_ca_fails_a_handshake_in_progress(who, pair):
     pair.inner[0]._fabric.faults = pair.inner[0]._fabric.faults.__class__(latency=(0.5, 0.5))

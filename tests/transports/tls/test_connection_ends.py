@@ -63,6 +63,7 @@ async def test_a_cut_is_recognised_by_its_reason_as_on_python_3_11_2(reason, fau
     assert classify_dial_error(error) is failure
 
 
+@pytest.mark.long
 async def test_a_connection_for_packets_is_not_also_accepted_as_a_stream(tls_group):
     a, b = tls_group.member("a"), tls_group.member("b")
     a.send_packet(b"hello", at("b"), "b")
@@ -72,6 +73,7 @@ async def test_a_connection_for_packets_is_not_also_accepted_as_a_stream(tls_gro
     assert waiting.cancelled_caught
 
 
+@pytest.mark.long
 async def test_a_reload_does_not_lose_the_packets_that_wait_for_a_dial(tls_group):
     a, b = tls_group.member("a"), tls_group.member("b")
     await trio.testing.wait_all_tasks_blocked()

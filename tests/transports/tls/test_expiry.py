@@ -74,6 +74,7 @@ async def test_expiry_is_logged_two_weeks_before_a_day_before_and_on_expiry(
     assert "so peers reject this member: renew it" in over
 
 
+@pytest.mark.long
 async def test_a_reload_updates_the_expiry_at_once_without_repeating_the_warning(
     tmp_path, caplog, autojump_clock
 ):

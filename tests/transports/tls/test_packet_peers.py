@@ -72,6 +72,7 @@ async def test_a_connection_without_a_valid_hello_is_closed(tls_group):
     assert b.receive_packets_nowait() == []
 
 
+@pytest.mark.long
 @in_virtual_time
 async def test_a_reload_drops_a_connection_that_has_not_sent_its_hello(tls_group):
     async with TLSTransport(
@@ -120,6 +121,7 @@ async def test_a_peer_that_does_not_read_blocks_no_other_and_is_disconnected(tls
     assert pool(b).dropped["queue_full"] > 100
 
 
+@pytest.mark.long
 @in_virtual_time
 async def test_unread_packets_are_bounded_and_none_is_lost(tls_group):
     b = tls_group.member("b")
@@ -208,6 +210,7 @@ async def test_a_transport_can_be_closed_before_its_tasks_start(tls_group):
     await a.aclose()
 
 
+@pytest.mark.long
 @in_virtual_time
 @pytest.mark.parametrize("step", ["_dial", "_transfer"])
 async def test_an_unexpected_exception_ends_only_the_affected_connection(tls_group, caplog, step):
@@ -232,6 +235,7 @@ async def test_an_unexpected_exception_ends_only_the_affected_connection(tls_gro
 # -- silent path failures --------------------------------------------------------------
 
 
+@pytest.mark.long
 @in_virtual_time
 async def test_a_connection_to_a_cut_off_member_is_closed_as_stalled(tls_group):
     """The member's host is cut off, so sent data accumulates until the buffers are full."""

@@ -16,6 +16,7 @@ from trio_gossip_transports._tls.packets import table as table
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 
+@pytest.mark.long
 async def test_one_connection_carries_packets_both_ways(tls_group):
     a, b = tls_group.member("a"), tls_group.member("b", port=9)
     a.send_packet(b"ping", at("b", 9), "b")
@@ -63,6 +64,7 @@ async def test_a_wrong_name_at_an_address_does_not_block_packets_for_the_right_n
     assert "b:7946 (c) presented the certificate of another member: 'b'" in caplog.text
 
 
+@pytest.mark.long
 async def test_without_names_one_connection_serves_every_name(tls_group):
     a, b = (tls_group.member(name, require_name=False) for name in "ab")
     for name in ("x", "y", None):
@@ -120,6 +122,7 @@ def test_an_inbound_connection_replaces_only_links_in_backoff_at_its_address():
 # -- peers that are slow, gone or back ----------------------------------------------------
 
 
+@pytest.mark.long
 async def test_a_full_send_queue_drops_the_oldest_packets(tls_group):
     a, b = tls_group.member("a"), tls_group.member("b")
     over_limit = link.QUEUE_PACKETS_MAX + 10
@@ -300,6 +303,7 @@ async def test_the_packet_limit_follows_the_inner_transport_with_a_default_and_a
             assert a.packet_limit == expected
 
 
+@pytest.mark.long
 async def test_is_protected_is_true_only_if_packets_are_encrypted():
     ring = Keyring([Key.generate()])
     async with (
