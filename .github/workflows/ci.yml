@@ -52,7 +52,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [lint, test-long, cover, seeds, fuzz-short]
+        target: [lint, test-long, test-slow, cover, seeds, fuzz-short]
     runs-on: ubuntu-latest
     timeout-minutes: 90
     env: {REQUIRE_OLD_VERSIONS: "1"}
