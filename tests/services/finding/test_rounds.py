@@ -15,7 +15,7 @@ from tests.services.finding.table import (
     knowing,
 )
 from trio_gossip import Address, Config
-from trio_gossip.services._finding.finding import PLACES_PER_ROUND, Finding
+from trio_gossip.services._finding.finding import FURTHER_SEARCHES, PLACES_PER_ROUND, Finding
 from trio_gossip.services._finding.place import Place
 
 SEEDS = {"web": [Address(SEED, 0)]}
@@ -109,3 +109,54 @@ def test_the_seeds_that_do_not_fit_into_a_round_are_searched_in_the_next():
     first = finding.take_turns(finding.due(0.0, is_established=True))
     second = finding.take_turns(finding.due(0.0, is_established=True))
     assert first + second == places
+
+
+def behind_load_balancers(peers, number=1):
+    """Return a finding whose seeds have all led to the member "a", and the places of those."""
+    finding = finding_with(peers)
+    places = [finding.place(f"10.96.0.{index}", None) for index in range(number)]
+    for place in places:
+        place.record_joined(FIRST, "a")
+    return finding, places
+
+
+def play_round(finding):
+    return finding.take_turns(finding.due(0.0, is_established=True))
+
+
+@pytest.mark.parametrize("seeds", [1, 3, 2 * PLACES_PER_ROUND])
+def test_all_seeds_that_have_led_to_another_address_share_the_further_searches(seeds):
+    finding, places = behind_load_balancers(knowing(a=ELSEWHERE), seeds)
+    searched = [place for _ in range(2 * FURTHER_SEARCHES) for place in play_round(finding)]
+    assert len(searched) == FURTHER_SEARCHES
+    assert set(searched) == set(places)
+
+
+def test_a_starting_member_makes_no_further_search():
+    finding, _ = behind_load_balancers(knowing(a=ELSEWHERE))
+    assert finding.doubts(is_established=False) == []
+    assert due_hosts(finding, is_established=False) == []
+
+
+@pytest.mark.parametrize(("member_host", "port"), [(SEED, None), (HERE, None), (ELSEWHERE, FIRST)])
+def test_only_a_seed_without_a_port_that_leads_elsewhere_gets_further_searches(member_host, port):
+    finding = finding_with(knowing(a=member_host))
+    finding.place(SEED, port).record_joined(FIRST, "a")
+    assert due_hosts(finding) == []
+
+
+def test_a_search_that_is_needed_anyway_spends_no_further_search():
+    peers = knowing(a=ELSEWHERE)
+    finding, places = behind_load_balancers(peers)
+    peers.table.is_isolated = True
+    for _ in range(2 * FURTHER_SEARCHES):
+        assert play_round(finding) == places
+    peers.table.is_isolated = False
+    assert play_round(finding) == places
+
+
+def test_further_searches_do_not_delay_the_search_for_a_lost_member():
+    finding, _ = behind_load_balancers(knowing(a=ELSEWHERE), 2 * PLACES_PER_ROUND)
+    lost = finding.place(SEED, None)
+    assert lost in play_round(finding)
+    assert lost in play_round(finding)

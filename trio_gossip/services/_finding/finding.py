@@ -1,7 +1,8 @@
 """Which places a member searches and when, and what the results mean for its readiness.
 
 Each place is searched once when a join names it, and then in periodic rounds for as long as no
-member is known there, or this member is isolated.
+member is known there, or this member is isolated. A seed that may be a load balancer gets some
+further searches.
 
 A member with a wrong key must not found a second cluster, or a rollout would replace the first with
 it. The rules, for a refusal by a member that was ready before this one:
@@ -47,6 +48,13 @@ FIRST_ROUND_SECONDS: Final = 0.25
 PLACES_PER_ROUND: Final = 4
 """Maximum number of hosts, and of addresses of failed members, that one round searches. The others
 take their turns in later rounds.
+"""
+
+FURTHER_SEARCHES: Final = 20
+"""Number of searches that a member spends, in all, on seeds that have led to a member with another
+address. Such a seed may be a load balancer, behind which members that start together can meet in
+separate groups. Searching for ever would merge two clusters when a load balancer is switched from
+one to the other.
 """
 
 RESTART_SECONDS: Final = 60.0
@@ -124,6 +132,7 @@ class Finding:
         self._places: dict[tuple[str, int | None], Place] = {}
         """The places of the seeds, the one that was searched longest ago first."""
         self._pause = FIRST_ROUND_SECONDS
+        self._further_searches_left = FURTHER_SEARCHES
 
     def place(self, host: str, port: int | None) -> Place:
         """Return the place of a seed."""
@@ -211,6 +220,9 @@ class Finding:
     def due(self, now: float, *, is_established: bool) -> list[Place]:
         """Return the places that the next round should search."""
         places = self._open_places(is_established=is_established)
+        # Each dial holds a starting member's readiness back, so the further searches begin later.
+        if is_established and self._further_searches_left:
+            places += [place for place in self._places.values() if self._may_hide_members(place)]
         # The limit on packets is for places where no process is known.
         return [place for place in places if place.pending or place.prober.is_rested(now)]
 
@@ -245,12 +257,30 @@ class Finding:
         expects_member = place.is_seed or place.name is not None
         return expects_member and not self._peers.is_member_at(place, place.port, place.name)
 
+    def _may_hide_members(self, place: Place) -> bool:
+        """Return whether a seed is closed only because of a member that has another address."""
+        if place.port is not None:  # the engine keeps trying such a seed
+            return False
+        has_led_elsewhere = place.name in self._peers.remote
+        if not has_led_elsewhere or self._peers.is_member_at(place, None):
+            return False
+        return not self._is_open(place)
+
     def take_turns(self, due: Iterable[Place]) -> list[Place]:
         """Return the places of the next round, which then go to the back of the line."""
         idle = [place for place in due if not place.is_busy]
+        further = [place for place in idle if self._may_hide_members(place)]
+        needed = [place for place in idle if place not in further]
         # Refusals come first, because they must be seen again before they expire.
-        idle.sort(key=lambda place: not place.refusals)
-        chosen = idle[:PLACES_PER_ROUND]
+        needed.sort(key=lambda place: not place.refusals)
+        chosen = needed[:PLACES_PER_ROUND]
+
+        # Further searches get only the spare turns, or they would delay a lost member's return.
+        spare_turns = PLACES_PER_ROUND - len(chosen)
+        further = further[: min(spare_turns, self._further_searches_left)]
+        self._further_searches_left -= len(further)
+        chosen += further
+
         for place in chosen:
             key = place.host, place.port
             if self._places.get(key) is place:  # the own host is not in the line
