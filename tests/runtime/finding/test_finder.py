@@ -128,6 +128,26 @@ async def test_the_last_other_host_is_reported_unless_its_member_is_known_to_hav
     assert finder.finding.silence.silent(GRACE_SECONDS) == silent
 
 
+@pytest.mark.parametrize(
+    ("event_type", "evidence", "port", "is_reported"),
+    [
+        (MemberLeft, None, 9000, False),
+        (MemberFailed, Evidence.REFUSED, 9000, False),
+        (MemberFailed, Evidence.SILENT, 9000, True),
+        (MemberLeft, None, 9001, True),
+    ],
+)
+async def test_a_seed_on_this_host_is_reported_unless_its_own_member_is_known_to_have_ended(
+    autojump_clock, host, event_type, evidence, port, is_reported
+):
+    finder = finder_of(host, SEED)
+    finder.finding.set_seeds({"seed": [Address(HERE, 9000)]}, 0.0)
+    finder.member_changed(MemberJoined(host.engine.put("a", HERE, port)))
+    gone = host.engine.put("a", HERE, port, state=MemberState.LEFT)
+    finder.member_changed(event_type(gone, evidence=evidence))
+    assert bool(finder.finding.silence.silent(GRACE_SECONDS)) == is_reported
+
+
 async def test_a_new_neighbour_does_not_put_off_the_report_of_a_silent_seed(autojump_clock, host):
     finder = finder_of(host, SEED)
     autojump_clock.jump(GRACE_SECONDS)

@@ -64,6 +64,25 @@ async def test_a_seed_that_has_responded_is_reported_only_if_it_falls_silent(sit
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("is_crash", [False, True])
+async def test_a_seed_on_the_own_host_that_has_ended_is_reported_only_if_it_returns_and_hangs(
+    site, is_crash
+):
+    seed = await site.start(ONE, bind="127.0.0.1:7946")
+    (worker,) = await site.start(ONE, bind="127.0.0.1:7947", join=["127.0.0.1:7946"])
+    await trio.sleep(2)
+    await site.stop(seed, is_crash=is_crash)
+    await trio.sleep(30)
+    assert worker.trouble is None
+    assert not any("firewall" in text for text in site.warnings[worker.name])
+
+    (returned,) = await site.start(ONE, bind="127.0.0.1:7946")
+    assert await until(lambda: is_whole(site.workers))
+    site.network.pause(returned.name)
+    assert await until(lambda: worker.member.statistics().silent_seeds == 1, 300)
+
+
+@pytest.mark.long
 async def test_a_report_names_the_addresses_of_a_name_and_a_name_without_any(site):
     site.network.set_name("web", *HOSTS)
     site.network.set_name("gone")

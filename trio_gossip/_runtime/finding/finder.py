@@ -10,7 +10,7 @@ import trio
 from trio_gossip._model import seeds
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.errors import LocalProtocolError
-from trio_gossip._model.events import MemberFailed
+from trio_gossip._model.events import MemberFailed, MemberLeft
 from trio_gossip._model.failures import Evidence
 from trio_gossip._model.members import MemberState
 from trio_gossip._runtime.finding.beacons import Beacons
@@ -167,15 +167,19 @@ class Finder(Feature):
         member = event.member
         was_remote = member.name in peers.remote
         peers.update(member)
-        self.finding.silence.record_member(member.address.host)
+        silence = self.finding.silence
+        silence.record_member(member.address.host)
+        now = trio.current_time()
+        # Only a leave or a closed port proves an end. A silent member may be behind a firewall.
+        is_unheard = isinstance(event, MemberFailed) and event.evidence is not Evidence.REFUSED
         # Waiting for the last host only saves work: no seed is reported as silent before its loss,
         # which overwrites the entry of every seed.
         if was_remote and not peers.remote:
-            # Only a leave or a closed port proves an end. A silent member may be behind a firewall.
-            is_unheard = isinstance(event, MemberFailed) and event.evidence is not Evidence.REFUSED
-            self.finding.silence.lose_last_host(trio.current_time(), has_ended=not is_unheard)
+            silence.lose_last_host(now, has_ended=not is_unheard)
         if member.state is not MemberState.ALIVE and peers.is_own(member.address.host):
             self._hold_signpost()
+            if isinstance(event, MemberLeft | MemberFailed):
+                silence.lose_neighbour(member.address, now, has_ended=not is_unheard)
 
     # -- joins --------------------------------------------------------------------------
 

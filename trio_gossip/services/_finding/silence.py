@@ -2,7 +2,7 @@
 
 A member that knows no other host cannot tell whether it is the first of its cluster, or a firewall
 hides the others. Its seeds are *silent*, except those that have had a member, if all other hosts
-have since ended.
+have since ended. A process of its own host that a seed names by its port is excused by its end too.
 
 Once it knows another host, a seed at which it has never found a member is *vacant*. The cluster may
 be split, but the seed may as well be retired, so this is not trouble.
@@ -151,6 +151,13 @@ class Silence:
             # responded may still be behind a firewall.
             is_excused = has_ended and self._has_state(target, _HostState.FOUND)
             self._silent_since[seed, target] = None if is_excused else now
+
+    def lose_neighbour(self, address: Address, now: float, *, has_ended: bool) -> None:
+        """Handle the loss of a member on this host, which may be known to have ended."""
+        for seed, target in self._silent_since:
+            if target == address:
+                # A seed that was excused for an earlier end is reported again if it now hangs.
+                self._silent_since[seed, target] = None if has_ended else now
 
     def silent(self, now: float) -> list[str]:
         """Return the seeds to report, each with its silent hosts if it is a name."""
