@@ -8,6 +8,10 @@ A member therefore moves only while the others cannot reach it, and never from a
 host to a foreign one. Behind NAT every public address is foreign, so there it trusts the name. It
 also trusts the name's first answer, even if that comes after the start.
 
+In a later answer, it prefers local addresses: its current one if that has worked, and then the one
+that routes to its peers. If the name lists no local address, the member keeps its address for as
+long as the name has it.
+
 A member that is cut off gets no reports, so it follows its name only once it has contact again.
 """
 
