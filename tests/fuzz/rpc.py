@@ -70,7 +70,7 @@ class Server(Responder):
         """Judge a call as if its handler had yet to start, and return whether it was sent back."""
         if call.stamp is None or call.outlet:  # a stream may have items already
             return False
-        verdict = self.judge(call.stamp, self.link.world.now)
+        verdict = self.judge(call.stamp, call.arrived_at, self.link.world.now)
         if verdict is None:
             return False
         self.link.started[call.number] -= 1
@@ -79,6 +79,7 @@ class Server(Responder):
 
     def start(self, call, request):
         assert not self.is_dismissed, "a call was started after the refusal"
+        call.arrived_at = self.link.world.now
         assert len(request.payload) == call.size
         if self.link.is_honest:
             assert request.payload == payload_of(call.number, call.size)

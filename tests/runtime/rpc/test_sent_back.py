@@ -19,10 +19,12 @@ from trio_gossip._api.blocking.thread_function import ThreadFunction
 from trio_gossip._runtime.rpc import server as server_module
 from trio_gossip._runtime.rpc.handler_context import check_before_start, enter_call
 from trio_gossip._runtime.rpc.server import ANSWERS_DEFAULT
+from trio_gossip.codec.messages import Ask
 from trio_gossip.services._rpc.channel import (
     SECOND_MARK_AT,
     STAMPS_MARK,
 )
+from trio_gossip.services._rpc.lateness import Stamp
 
 on_trio = pytest.mark.parametrize("kind", ["trio"])
 on_each_kind = pytest.mark.parametrize("kind", ["trio", "asyncio", "threads"])
@@ -149,6 +151,28 @@ async def test_only_a_late_response_is_written_before_the_next_handler_runs(
     stage.on_run = compute
     await stage.send_burst(4)
     assert seen == writes_before
+
+
+@on_trio
+async def test_the_last_response_of_a_connection_does_not_wait_for_the_writer(stage):
+    [connection] = stage.server.connections
+    open_calls = []
+    connection.pump.flush = lambda: open_calls.append(len(connection.calls))
+    await stage.peer.send(*[Ask(number, "work", b"") for number in (8, 16, 24)])  # no stamps
+    assert stage.runs == 3
+    assert open_calls == [0]
+
+
+@on_each_kind
+async def test_an_overload_that_only_the_members_judge_has_found_is_logged(stage, monkeypatch):
+    # The calls of other connections show the backlog.
+    for arrived_at, now in [(84, 90.5), (90, 99), (91, 101), (91.5, 101.6), (92, 102.1)]:
+        stage.server.lateness.judge(Stamp(arrived_at, arrived_at + TIMEOUT), now, may_shed=True)
+    stage.now = 96
+    readings = iter([96, 96])  # for the stamp, and for the request
+    monkeypatch.setattr(server_module, "monotonic", lambda: next(readings, 102.1))
+    assert await stage.call(waited=0) == SHED
+    assert stage.counters["overloaded work"] == 1
 
 
 @on_trio

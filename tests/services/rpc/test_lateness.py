@@ -85,6 +85,24 @@ def test_a_call_that_may_not_be_shed_starts():
     assert judge(overloaded(), 2, now=8, may_shed=False) is None
 
 
+@pytest.mark.parametrize(
+    ("expiries", "is_overload"),
+    [
+        pytest.param([(8, 8), (8.7, 8)], False, id="shorter than the grace"),
+        pytest.param([(8, 8), (8.5, 8), (8.9, 8)], True, id="longer than the grace"),
+        pytest.param([(8, 8), (8.9, 8)], False, id="with a gap"),
+        pytest.param([(8, 8), (8.1, 0), (8.5, 8), (8.9, 8)], True, id="beside an impatient call"),
+    ],
+)
+def test_with_a_grace_only_calls_that_keep_expiring_begin_an_overload(expiries, is_overload):
+    lateness = Lateness(grace=0.1)
+    for sent_at, now in [(-8, -1), (-2, 5), (0, 7.5)]:
+        judge(lateness, sent_at, now)
+    for now, timeout in expiries:
+        assert judge(lateness, 0, now, timeout=timeout) is Verdict.EXPIRED
+    assert (judge(lateness, 3, now=8.9) is Verdict.SHED) == is_overload
+
+
 def test_only_a_shed_call_with_much_time_left_proves_an_overload():
     assert overloaded().proves_overload(Stamp(2.1, 10.1), 8)
     assert not overloaded().proves_overload(Stamp(2, 10), 8)

@@ -44,6 +44,7 @@ class JudgingServer(Server):
         self.keep_stamps(frame, self.now)
 
     def start(self, call, request):
+        call.arrived_at = self.now
         self.requests[call.number] = request.payload, self.trace_context
         self.trace_context = b""
         return super().start(call, request)
@@ -54,12 +55,17 @@ def deliver(sender, receiver):
         receiver.receive_data(sender.data_to_send())
 
 
+def roomy_slots():
+    slots = Handlers()
+    slots.by_name["work"] = Handler(print, 1000)
+    return slots
+
+
 class Link:
     """Both ends. Call 1 is open, so that no other call is alone."""
 
-    def __init__(self, marks=MARKS):
-        self.slots = Handlers()
-        self.slots.by_name["work"] = Handler(print, 1000)
+    def __init__(self, marks=MARKS, slots=None):
+        self.slots = slots or roomy_slots()
         self.client = StampingClient()
         self.server = JudgingServer(self.slots)
         if marks:
@@ -208,11 +214,11 @@ def test_a_drain_waits_until_a_call_has_been_sent_back(link):
 @pytest.mark.parametrize("is_draining", [False, True])
 def test_nothing_is_shed_in_a_drain(link, is_draining):
     link.slots.is_closed = is_draining
-    assert link.server.judge(Stamp(-8, 0), -1) is None
-    assert link.server.judge(Stamp(-2, 6), 5) is None
-    assert link.server.judge(Stamp(0, 8), 8) is Verdict.EXPIRED
+    assert link.server.judge(Stamp(-8, 0), -8, -1) is None
+    assert link.server.judge(Stamp(-2, 6), -2, 5) is None
+    assert link.server.judge(Stamp(0, 8), 0, 8) is Verdict.EXPIRED
     verdict = None if is_draining else Verdict.SHED
-    assert link.server.judge(Stamp(2, 10), 8) is verdict
+    assert link.server.judge(Stamp(2, 10), 2, 8) is verdict
 
 
 @pytest.mark.parametrize("number", [1, STREAM_BIT, 4], ids=["unstamped", "started", "unsent"])
@@ -257,66 +263,92 @@ def test_stamps_without_requests_are_bounded(link):
         feed(link.server, stamps_for([STAMPS_MAX]))
 
 
-def serve_oldest(link, runs):
+class RandomLink(Link):
+    """One connection of a random history, with what its caller awaits and its handlers got."""
+
+    def __init__(self, slots):
+        super().__init__(marks=None, slots=slots)
+        self.awaited = {1: (b"", b"")}
+        self.runs = {}
+
+    def ask_randomly(self, step, rng):
+        number = 4 * step | rng.choice([0, 0, STREAM_BIT, NESTED])
+        payload = rng.choice([b"", b"short", LONG])
+        context = rng.choice([None, b"%d" % number])
+        claim = (lambda: True) if rng.random() < 0.1 else None
+        timeout = rng.choice([1, 8, 8, 8, 12, math.inf])
+        self.ask(number, payload, timeout=timeout, claim=claim, context=context)
+        self.awaited[number] = payload, context or b""
+
+    def check_results(self):
+        assert self.client.results.keys() == self.awaited.keys()
+        for number, result in self.client.results.items():
+            if isinstance(result, QuestionRefusedError):
+                assert number not in self.runs
+            else:
+                payload, context = self.runs[number]
+                # A refused request leaves its own context behind.
+                is_own_context = context == b"%d" % number
+                assert (payload, context if is_own_context else b"") == self.awaited[number]
+                assert result == b""
+        assert not self.server.calls
+        assert not self.server._stamps
+        assert not self.client.unsent_stamps
+
+
+def serve_oldest(links, seconds):
     """Run the handler of the call that has waited longest, or send the call back."""
+    waiting = [(link, call) for link in links for call in link.server.started.values()]
+    if not waiting:
+        return
+    link, call = min(waiting, key=lambda pair: pair[1].arrived_at)
     server = link.server
-    call = next(iter(server.started.values()))
-    verdict = call.stamp and server.judge(call.stamp, server.now)
+    verdict = call.stamp and server.judge(call.stamp, call.arrived_at, server.now)
     if verdict:
         link.send_back(call.number, verdict)
         return
-    assert call.number not in runs
-    runs[call.number] = server.requests[call.number]
-    link.wait(1)
+    assert call.number not in link.runs
+    link.runs[call.number] = server.requests[call.number]
+    for each in links:
+        each.wait(seconds)
     server.finish(server.started.pop(call.number), Outcome.ANSWERED)
 
 
 @pytest.mark.history(40, quick=0)
+@pytest.mark.parametrize("connections", [1, 4])
 @pytest.mark.parametrize("drift", [0, 0.05])
-def test_every_call_ends_and_no_handler_runs_twice(gossip_seed, drift):
+def test_every_call_ends_and_no_handler_runs_twice(gossip_seed, drift, connections):
     rng = random.Random(gossip_seed)
-    link = Link(marks=None)
-    client, server = link.client, link.server
-    budget = link.slots.budget
-    awaited = {1: (b"", b"")}
-    runs = {}
-    for step in range(1, 400):
-        server.now += drift
+    slots = roomy_slots()
+    budget = slots.budget
+    links = [RandomLink(slots) for _ in range(connections)]
+    for link in links:
+        link.client.now = rng.randint(-9999, 9999)  # whole, so that no rounding decides a tie
+    for step in range(1, 400 * connections):
+        for each in links:
+            each.server.now += drift / connections
+        link = rng.choice(links)
+        client = link.client
         action = rng.randrange(12)
         if step == 20:
-            client.accept(MARKS)
+            for each in links:
+                each.client.accept(MARKS)
         elif action < 4:
-            number = 4 * step | rng.choice([0, 0, STREAM_BIT, NESTED])
-            payload = rng.choice([b"", b"short", LONG])
-            context = rng.choice([None, b"%d" % number])
-            claim = (lambda: True) if rng.random() < 0.1 else None
-            timeout = rng.choice([1, 8, 8, 8, 12, math.inf])
-            link.ask(number, payload, timeout=timeout, claim=claim, context=context)
-            awaited[number] = payload, context or b""
+            link.ask_randomly(step, rng)
         elif action < 8:
-            deliver(*rng.sample([client, server], 2))
+            deliver(*rng.sample([client, link.server], 2))
         elif action == 8 and client.calls:
             number = rng.choice(list(client.calls))
             client.cancel(number)
-            del awaited[number]
-        elif server.started:
-            serve_oldest(link, runs)
-    for _ in range(2000):
-        link.settle()
-        if server.started:
-            serve_oldest(link, runs)
-
-    assert client.results.keys() == awaited.keys()
-    for number, result in client.results.items():
-        if isinstance(result, QuestionRefusedError):
-            assert number not in runs
+            del link.awaited[number]
         else:
-            payload, context = runs[number]
-            is_own_context = context == b"%d" % number  # a refused request leaves its own behind
-            assert (payload, context if is_own_context else b"") == awaited[number]
-            assert result == b""
-    assert not server.calls
-    assert not server._stamps
-    assert not client.unsent_stamps
-    assert link.slots.budget == budget
-    assert drift or not client.is_clock_misread
+            serve_oldest(links, 1 / connections)
+    for _ in range(2000):
+        for link in links:
+            link.settle()
+        serve_oldest(links, 1 / connections)
+
+    for link in links:
+        link.check_results()
+        assert drift or not link.client.is_clock_misread
+    assert slots.budget == budget

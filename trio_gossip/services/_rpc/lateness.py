@@ -10,13 +10,17 @@ just before the handler would start:
 
 A caller that still waits sends either kind again. So a wrong verdict costs a round trip and the
 call's place in the queue, but unlike in gRPC it is no error. The second copy can be refused like
-any new call. Each connection is judged alone, so that one caller's full link costs no other its
-calls. A surge that is spread over many callers may therefore go unnoticed.
+any new call.
+
+There are two judges. That of a connection sees the whole wait of its calls, also on the link. But
+in a surge from many callers, no single connection shows enough of the backlog. So the member has a
+judge too, for the calls of all connections. It sees only the wait within the member, so that one
+caller's full link or wrong clock costs no other its calls.
 
 These rules do not replace a small ``limit``. If a handler awaits something before it computes, or
 computes in ``trio.to_thread.run_sync``, its calls start in time and queue afterwards, so the server
 recovers late. It also answers well below its capacity during a surge if the handler runs in a
-thread, streams, makes calls itself, awaits several times after computing, or is very short.
+thread, streams, makes calls itself, awaits after computing, or is very short.
 
 This module does no I/O and reads no clock.
 """
@@ -28,6 +32,12 @@ from enum import Enum
 from typing import Final
 
 import attrs
+
+MEMBER_GRACE: Final = 0.1
+"""The share of their timeout for which calls must keep expiring before the member's judge sheds.
+
+A connection's judge therefore goes first, and a single caller's flood costs the others little.
+"""
 
 _PATIENCE_TOLERANCE: Final = 1.05
 """The factor up to which timeouts count as equal. A part of each passes before its call is sent."""
@@ -73,16 +83,23 @@ class _Overload:
 
 
 class Lateness:
-    """The judge of the stamped calls of one connection.
+    """The judge of the stamped calls of one connection, or of a whole member.
 
     Handlers' threads call :meth:`judge` without a lock. A race can only alter which calls are shed.
+
+    Args:
+        grace: The share of their timeout for which calls must keep expiring to begin an overload.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, grace: float = 0.0) -> None:
+        self._grace = grace
         self._clock_offset = math.inf
         self._first_late_start = -math.inf
         self._last_late_start = -math.inf
         """The latest period in which calls started with less than half of their timeout left."""
+        self._expiring_since = -math.inf
+        self._expiring_until = -math.inf
+        """The latest period in which calls kept expiring. A gap as long as the grace ends it."""
         self._overload: _Overload | None = None
         """The latest overload, which may be over."""
 
@@ -118,6 +135,15 @@ class Lateness:
         was_sent_into_backlog = self._first_late_start < stamp.sent_at < self._last_late_start
         if not was_sent_into_backlog:
             return
+
+        grace_seconds = self._grace * stamp.timeout
+        if now > self._expiring_until:
+            self._expiring_since = now
+        # An impatient call must not cut the period short, or it would keep the grace from ending.
+        self._expiring_until = max(self._expiring_until, now + grace_seconds)
+        if now - self._expiring_since < grace_seconds:
+            return
+
         # An impatient call must not replace the overload of a surge with a longer timeout.
         overload = _Overload(now, stamp.timeout)
         if self._overload is None or overload.ends_at > self._overload.ends_at:
