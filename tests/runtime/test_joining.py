@@ -305,3 +305,17 @@ async def test_leaving_during_a_join_still_returns_the_successful_seed(world):
         await soon(a.wait_member, "c")
         await a.leave()
     assert [result.joined for result in results] == [False, True]
+
+
+async def test_a_pause_before_the_first_dial_does_not_crash_a_join(world, monkeypatch):
+    a = await world.start("a")
+    clock = trio.lowlevel.current_clock()
+
+    def read_time_and_pause():
+        now = clock.current_time()
+        clock.jump(a.config.stream_timeout)
+        return now
+
+    monkeypatch.setattr(trio, "current_time", read_time_and_pause)
+    with pytest.raises(JoinError, match=seed_of("b")):
+        await a.join([seed_of("b")])
