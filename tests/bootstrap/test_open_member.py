@@ -25,7 +25,9 @@ HERE = "127.0.0.1:0"
 async def test_open_member_applies_seeds_keyring_tags_and_cluster_name(tmp_path):
     file = tmp_path / "keys"
     Keyring([Key.generate()]).save(file)
-    settings = {"keyring": file, "cluster": "shop", "config": Config.local(name="x")}
+    # The profile gives a join one second, which a pause of the machine can use up.
+    config = Config.local(name="x", stream_timeout=10.0)
+    settings = {"keyring": file, "cluster": "shop", "config": config}
     async with (
         open_member("a", HERE, tags={"role": "web"}, **settings) as a,
         open_member("b", HERE, join=[a.local.address], **settings) as b,

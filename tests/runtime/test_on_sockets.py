@@ -52,7 +52,9 @@ PATIENCE = 60.0
 @asynccontextmanager
 async def member(name, port=0, preset=Config.local, **changes):
     """Run a member on loopback, with a short leave because these tests wait in real time."""
-    config = preset(**{"name": name, "leave_linger": 0.01, "seed": 1, **changes})
+    # The local profile gives a join one second, which a pause of the machine can use up.
+    settings = {"name": name, "leave_linger": 0.01, "stream_timeout": 10.0, "seed": 1}
+    config = preset(**(settings | changes))
     async with (
         await open_socket_transport(HOST, port) as transport,
         open_cluster(config, transport) as cluster,

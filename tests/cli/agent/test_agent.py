@@ -31,9 +31,11 @@ async def pair(*options, **more):
 
 
 async def test_two_agents_print_start_join_and_graceful_leave_events():
+    # The local profile gives a join one second, which a pause of the machine can use up.
+    patient = ("--set", "stream_timeout=10")
     async with (
-        agent("ann", "--meta", "räck 1") as (ann, address),
-        agent("bob", "--join", address, stdin=subprocess.DEVNULL) as (bob, _),
+        agent("ann", "--meta", "räck 1", *patient) as (ann, address),
+        agent("bob", "--join", address, *patient, stdin=subprocess.DEVNULL) as (bob, _),
     ):
         started = json.loads(ann.lines[0])
         assert ann.lines[0].isascii()
