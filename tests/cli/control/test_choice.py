@@ -5,11 +5,12 @@ from contextlib import AsyncExitStack, asynccontextmanager, closing
 
 import pytest
 
-from tests.cli.processes import command
+from tests.cli.processes import PATIENCE, command
 from trio_gossip import open_member
 from trio_gossip._control import locations
 from trio_gossip._control.listening import listen
 from trio_gossip._runtime.readiness import Hold
+from trio_gossip.cli.control import choice, client
 
 pytestmark = pytest.mark.sockets
 
@@ -21,6 +22,12 @@ def folder(socket_folder, monkeypatch):
     """Provide the only directory of control sockets."""
     monkeypatch.setattr(locations, "folders", lambda: [socket_folder])
     return socket_folder
+
+
+@pytest.fixture(autouse=True)
+def _patient_choice(monkeypatch):
+    """Keep a pause of the machine from making all workers look as if they hang."""
+    monkeypatch.setattr(choice, "NAME_SECONDS", PATIENCE)
 
 
 @asynccontextmanager
@@ -66,7 +73,8 @@ async def test_a_worker_that_has_left_is_not_asked():
 
 @pytest.mark.long
 @pytest.mark.parametrize(("name", "code"), [("a", 0), ("a-stranger", 2)])
-async def test_a_worker_that_hangs_is_recognized_by_its_socket(folder, name, code):
+async def test_a_worker_that_hangs_is_recognized_by_its_socket(folder, name, code, monkeypatch):
+    monkeypatch.setattr(choice, "NAME_SECONDS", client.NAME_SECONDS)  # this wait runs out
     async with workers("b") as (b,), open_member("a", join=[b.local.address], **QUICK):
         with closing(listen(str(folder / f"{name}.sock"))):
             assert (await command("members")).exit_code == code
