@@ -157,11 +157,18 @@ class Sealed(OnSockets):
 
     @rule("A stream that was abandoned during its handshake is accepted, and is broken.")
     async def test_abandoned_streams_are_accepted(self, left, right):
+        async def abandon_stream(guest):
+            def connected():
+                # A limit that ran from the start could end the dial before there is a stream.
+                scope.deadline = trio.current_time() + 0.05
+
+            with trio.CancelScope() as scope:
+                await guest.dial(right.local_address, None, connected)
+
         for _ in range(5):
             async with self.open_pair() as (guest, _other):
                 guest.send_packet(b"bye", right.local_address)
-                with trio.move_on_after(0.05):
-                    await guest.open_stream(right.local_address)
+                await abandon_stream(guest)
         with trio.fail_after(self.seconds_max):
             for _ in range(5):
                 stream, _source = await right.accept_stream()
