@@ -124,6 +124,13 @@ async def test_open_member_in_a_test_uses_the_network_and_leaves_gracefully(netw
         assert network.running == ("a",)
 
 
+@pytest.fixture
+def _long_thread_wait(monkeypatch):
+    """Keep a pause of the machine from using up the real time for which the clock waits."""
+    monkeypatch.setattr("trio_gossip.testing.kit.loop.THREAD_WAIT", 60.0)
+
+
+@pytest.mark.usefixtures("_long_thread_wait")
 @on_asyncio
 async def test_the_clock_stands_still_for_a_thread(network):
     async with network.clusters("a", "b") as (a, b):
