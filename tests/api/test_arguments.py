@@ -6,7 +6,7 @@ the tags ``role=web`` and ``shard=3``, and the handlers "echo" and "items".
 
 import inspect
 import math
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from datetime import timedelta
 from enum import Enum, StrEnum
 
@@ -196,6 +196,43 @@ async def test_a_job_with_an_enum_as_its_key_is_found_without_its_tag(gossip_net
         a.add_every(mixed_enum("report"), 3600, nothing, tag="role=web")
         status = await a.trigger_job(mixed_enum("report"))
         assert status.key == "Names.LABEL"
+
+
+@pytest.mark.parametrize("added_as", [str, str_enum, mixed_enum])
+@pytest.mark.parametrize("named_as", [str, str_enum, mixed_enum])
+@pytest.mark.parametrize(
+    ("tag", "named_tag"), [(None, None), ("role=web", None), ("role=web",) * 2]
+)
+@pytest.mark.long
+async def test_each_way_to_add_a_job_with_each_way_to_name_it(
+    gossip_network, added_as, named_as, tag, named_tag
+):
+    # Only that enum itself knows the label under which it has added a job.
+    is_unknown = added_as is mixed_enum and named_as is not mixed_enum
+
+    def outcome():
+        if is_unknown:
+            return pytest.raises(LocalProtocolError, match="there is no job")
+        return nullcontext()
+
+    async with gossip_network.cluster("a", tags={"role": "web"}) as a:
+        await a.run_once(added_as("schema-7"), nothing, tag=tag)
+        with outcome():
+            await a.forget_job(named_as("schema-7"), tag=named_tag)
+        a.add_every(added_as("report"), 3600, nothing, tag=tag)
+        with outcome():
+            status = await a.trigger_job(named_as("report"), tag=named_tag)
+            assert status.key == format(added_as("report"))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("tag", [None, "role=web"])
+async def test_the_job_with_an_enums_label_wins_over_the_one_with_its_value(gossip_network, tag):
+    async with gossip_network.cluster("a", tags={"role": "web"}) as a:
+        a.add_every("report", 3600, nothing, tag=tag)
+        a.add_every(mixed_enum("report"), 3600, nothing, tag=tag)
+        assert (await a.trigger_job(mixed_enum("report"))).key == "Names.LABEL"
+        assert (await a.trigger_job("report")).key == "report"
 
 
 async def job_names(a, key, tag=None):
