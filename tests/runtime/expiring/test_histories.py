@@ -31,6 +31,11 @@ def test_members_that_wait_for_a_locked_file_get_its_keys(gossip_seed):
     assert not history.broken, "\n".join(history.story)
 
 
+def test_no_expired_row_stays_in_the_store_when_an_older_copy_arrives_late():
+    history = play(1798900974341, steps=1, last="late_file", stores=["gossip.db"])
+    assert not history.broken, "\n".join(history.story)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("owner", "method", "fault", "promise"),

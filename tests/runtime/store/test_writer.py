@@ -77,6 +77,20 @@ def test_a_removal_does_not_undo_a_later_write_of_its_key_in_the_next_transactio
     assert saved_in(location) == {"k": b"1"}
 
 
+@pytest.mark.parametrize("has_failed", [False, True])
+def test_the_removal_of_an_older_record_does_not_replace_that_of_a_newer_one(has_failed):
+    writer, backlog = writing(location := file_with())
+    backlog.put("max", "k", b"2")
+    writer.step()
+    backlog.remove("max", "k", b"2")
+    failed = [backlog.take()] if has_failed else []
+    backlog.remove("max", "k", b"1")
+    for batch in failed:
+        backlog.put_back(batch)
+    writer.step()
+    assert saved_in(location) == {}
+
+
 @pytest.mark.parametrize("keys", ["", "abc"])
 def test_a_file_is_checked_once_however_often_it_is_read(monkeypatch, keys):
     monkeypatch.setattr(file_module, "PAGE_ROWS_MAX", 1)
