@@ -201,7 +201,7 @@ async def test_a_job_with_an_enum_as_its_key_is_found_without_its_tag(gossip_net
 @pytest.mark.parametrize("added_as", [str, str_enum, mixed_enum])
 @pytest.mark.parametrize("named_as", [str, str_enum, mixed_enum])
 @pytest.mark.parametrize(
-    ("tag", "named_tag"), [(None, None), ("role=web", None), ("role=web",) * 2]
+    ("tag", "named_tag"), [(None, None), ("role=web", None), ("role=web", "role=web")]
 )
 @pytest.mark.long
 async def test_each_way_to_add_a_job_with_each_way_to_name_it(
@@ -233,6 +233,15 @@ async def test_the_job_with_an_enums_label_wins_over_the_one_with_its_value(goss
         a.add_every(mixed_enum("report"), 3600, nothing, tag=tag)
         assert (await a.trigger_job(mixed_enum("report"))).key == "Names.LABEL"
         assert (await a.trigger_job("report")).key == "report"
+
+
+@pytest.mark.long
+async def test_an_enum_finds_its_job_although_a_long_tag_hides_the_label(gossip_network):
+    tags = {"role": "x" * 200}
+    async with gossip_network.cluster("a", tags=tags) as a:
+        await a.run_once(mixed_enum("schema-7"), nothing, tag=tags)
+        await a.forget_job(mixed_enum("schema-7"), tag=tags)
+        assert a.jobs() == []
 
 
 async def job_names(a, key, tag=None):
