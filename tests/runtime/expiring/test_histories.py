@@ -32,7 +32,7 @@ def test_members_that_wait_for_a_locked_file_get_its_keys(gossip_seed):
 
 
 def test_no_expired_row_stays_in_the_store_when_an_older_copy_arrives_late():
-    history = play(1798900974341, steps=1, last="late_file", stores=["gossip.db"])
+    history = play(1798900974341)
     assert not history.broken, "\n".join(history.story)
 
 
