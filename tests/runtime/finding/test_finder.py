@@ -24,6 +24,7 @@ from trio_gossip import (
     MemberFailed,
     MemberJoined,
     MemberLeft,
+    MemberReaped,
     MemberState,
 )
 from trio_gossip._runtime.finding.finder import Finder
@@ -145,6 +146,7 @@ async def test_a_seed_on_this_host_is_reported_unless_its_own_member_is_known_to
     finder.member_changed(MemberJoined(host.engine.put("a", HERE, port)))
     gone = host.engine.put("a", HERE, port, state=MemberState.LEFT)
     finder.member_changed(event_type(gone, evidence=evidence))
+    finder.member_changed(MemberReaped(gone))
     assert bool(finder.finding.silence.silent(GRACE_SECONDS)) == is_reported
 
 

@@ -178,6 +178,7 @@ class Finder(Feature):
             silence.lose_last_host(now, has_ended=not is_unheard)
         if member.state is not MemberState.ALIVE and peers.is_own(member.address.host):
             self._hold_signpost()
+            # Neither a suspicion nor the later reaping says how a member has ended.
             if isinstance(event, MemberLeft | MemberFailed):
                 silence.lose_neighbour(member.address, now, has_ended=not is_unheard)
 

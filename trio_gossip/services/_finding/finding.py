@@ -51,10 +51,11 @@ take their turns in later rounds.
 """
 
 FURTHER_SEARCHES: Final = 20
-"""Number of searches that a member spends, in all, on seeds that have led to a member with another
-address. Such a seed may be a load balancer, behind which members that start together can meet in
-separate groups. Searching for ever would merge two clusters when a load balancer is switched from
-one to the other.
+"""A member's budget of searches for seeds at which a member with another address has responded.
+
+A load balancer shows only one of its hosts at a time. Pods that boot together can therefore pair
+up, and never hear of the other pairs. The budget is finite because a load balancer may later be
+pointed at another cluster, which a search would then merge with this one.
 """
 
 RESTART_SECONDS: Final = 60.0
@@ -276,6 +277,7 @@ class Finding:
         chosen = needed[:PLACES_PER_ROUND]
 
         # Further searches get only the spare turns, or they would delay a lost member's return.
+        # So a list with several retired seeds leaves them few turns, or none.
         spare_turns = PLACES_PER_ROUND - len(chosen)
         further = further[: min(spare_turns, self._further_searches_left)]
         self._further_searches_left -= len(further)
