@@ -7,7 +7,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from trio_gossip.codec._native.codec import PacketRoom
-from trio_gossip.engine._queue.lanes import NEWS_QUEUE_MAX, BroadcastQueue, Lane
+from trio_gossip.engine._queue.lanes import SERVICE_QUEUE_MAX, BroadcastQueue, Lane
 from trio_gossip.engine._queue.pace import Pace
 
 
@@ -151,7 +151,7 @@ def test_the_urgent_lane_is_sent_before_all_others():
     subject, _ = queue()
     subject.membership.put("m", b"m" * 40)
     subject.user.put("u", b"u" * 40)
-    subject.urgent.put("me", b"goodbye")
+    subject.own_leave.put("me", b"goodbye")
     assert fill(subject, 8) == [b"goodbye"]
     assert len(subject) == 3
 
@@ -251,9 +251,9 @@ def test_three_lanes_send_all_copies_within_the_packet_budget(
 
 def test_each_lane_counts_its_overflow_drops_under_its_own_counter():
     subject, drops = queue(user_max=1)
-    for number in range(NEWS_QUEUE_MAX + 2):
+    for number in range(SERVICE_QUEUE_MAX + 2):
         subject.service.put(number, b"news")
-    assert len(subject.service) == NEWS_QUEUE_MAX
+    assert len(subject.service) == SERVICE_QUEUE_MAX
     subject.user.put(1, b"user")
     subject.user.put(2, b"user")
     assert drops == ["news_dropped"] * 2 + ["broadcast_dropped"]

@@ -41,8 +41,8 @@ def leave_is_only_queued(patch):
     def start(original, self, token):
         original(self, token)
         queue = self._context.queue
-        waiting = [entry for level in queue.urgent._levels for entry in level.values()]
-        queue.urgent.clear()
+        waiting = [entry for level in queue.own_leave._levels for entry in level.values()]
+        queue.own_leave.clear()
         for entry in waiting:
             queue.membership.put(entry.key, entry.data)
 

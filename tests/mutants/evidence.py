@@ -103,7 +103,7 @@ def confirmations_are_gossiped_forever(patch):
 @mutant("detector study, rule S0: a deaf member that all hold dead goes on accusing")
 def dead_accusers_count(patch):
     """Believe every accuser, whatever its own state is."""
-    patch.wrap(SuspicionTracker, "admitted", lambda original, self, claim, origin: claim)
+    patch.wrap(SuspicionTracker, "filter_accusers", lambda original, self, claim, origin: claim)
 
 
 # -- lifelines --------------------------------------------------------------------------

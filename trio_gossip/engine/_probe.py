@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from trio_gossip.engine.membership._table import Entry
     from trio_gossip.engine.outputs import ExchangeId, Token
 
-QUESTIONS_MAX: Final = 4096
+OUTSTANDING_MAX: Final = 4096
 """Maximum number of pings, relayed pings and leave messages that await an ack. Beyond it, a probe
 or relay is skipped, and ``ping`` raises ``PeerUnreachableError``.
 """
@@ -60,7 +60,7 @@ LOOK_FOR_PINGS: Final = 3
 """Number of pings that ``Engine.look_for`` sends in that time, in addition to a stream ping."""
 
 
-class Way(Enum):
+class AckPath(Enum):
     """The path by which an ack arrived."""
 
     DIRECT = auto()
@@ -83,7 +83,7 @@ class Probe(ABC):
         dials: Number of stream pings started.
     """
 
-    compares: ClassVar[bool] = False
+    carries_summary: ClassVar[bool] = False
     """Flag for probes whose pings carry an anti-entropy summary, and so get one back."""
 
     def __init__(self, probes: ProbeTable, name: str, address: Address, reserved: int = 0) -> None:
@@ -105,12 +105,12 @@ class Probe(ABC):
 
     # -- sending pings ------------------------------------------------------------------
 
-    def number(self) -> int | None:
+    def ensure_sequence(self) -> int | None:
         """Return the direct pings' sequence number, allocated on first use; None if none is
         free.
         """
         if self.sequence is None:
-            self.sequence = self._probes.draw(self, self._reserved)
+            self.sequence = self._probes.allocate_sequence(self, self._reserved)
             self.pinged = self._context.now
         return self.sequence
 
@@ -122,10 +122,10 @@ class Probe(ABC):
         no more bytes than it received, and the refutation matters more than the ack.
         """
         context = self._context
-        sequence = self.number()
+        sequence = self.ensure_sequence()
         if sequence is None:
             return
-        summary = self._probes.summary() if self.compares else b""
+        summary = self._probes.summary() if self.carries_summary else b""
         ping = Ping(sequence, self.name, context.name, None, summary)
         if held is None:
             context.outbox.packet(self.address, self.name, ping, piggyback=piggyback)
@@ -144,7 +144,7 @@ class Probe(ABC):
         budget = min(max(int(1000 * seconds), 0), BUDGET_MS_MAX)
         asked: list[str] = []
         for entry in intermediaries:
-            sequence = self._probes.draw(self, self._reserved)
+            sequence = self._probes.allocate_sequence(self, self._reserved)
             if sequence is None:
                 break
             intermediary = entry.member
@@ -182,7 +182,7 @@ class Probe(ABC):
             self.stream = None
 
     @property
-    def is_stalled(self) -> bool:
+    def is_target_stalled(self) -> bool:
         """Return whether the host has accepted the stream ping but the process has not acked."""
         return self.stream is not None and self._probes.streams.is_connected(self.stream)
 
@@ -194,19 +194,19 @@ class Probe(ABC):
     def _dialled(self, found: Evidence | None) -> None:
         self.stream = None
         if found is None:
-            self.answered(Way.STREAM)
+            self.answered(AckPath.STREAM)
         else:
             self.stream_failed(found)
 
     # -- callbacks for subclasses -------------------------------------------------------
 
     @abstractmethod
-    def answered(self, way: Way) -> None:
+    def answered(self, path: AckPath) -> None:
         """Handle an ack, which shows that the member is alive."""
 
     def intermediary_acked(self, intermediary: str, ack: Ack) -> None:
         """Handle an ack relayed by an intermediary."""
-        self.answered(Way.INTERMEDIARY)
+        self.answered(AckPath.INTERMEDIARY)
 
     def intermediary_nacked(self, intermediary: str) -> None:
         """Handle an intermediary's nack. Its evidence is already in ``nacks``."""
@@ -243,7 +243,7 @@ class SimpleProbe(Probe):
             self.end()
             self._done(False)
 
-    def answered(self, way: Way) -> None:
+    def answered(self, path: AckPath) -> None:
         self.end()
         self._done(True)
 
@@ -283,7 +283,7 @@ class ProbeTable:
         """Return the number of sequence numbers that await an ack."""
         return len(self._numbers)
 
-    def time(self, member: Member, token: Token, timeout: float) -> None:
+    def measure_round_trip(self, member: Member, token: Token, timeout: float) -> None:
         """Ping a member once; complete with the round-trip time or an error."""
         context = self.context
         probe = SimpleProbe(self, member.name, member.address)
@@ -295,7 +295,7 @@ class ProbeTable:
                 text = f"{member.name} did not answer within {timeout} s"
                 context.outbox.complete(token, error=PeerUnreachableError(text))
 
-        if probe.number() is None:
+        if probe.ensure_sequence() is None:
             context.outbox.complete(
                 token, error=PeerUnreachableError("too many pings are awaiting an ack")
             )
@@ -309,10 +309,10 @@ class ProbeTable:
         probe.dial(member, LOOK_FOR_SECONDS)
         probe.start(partial(context.outbox.complete, token), LOOK_FOR_SECONDS, LOOK_FOR_PINGS)
 
-    def draw(self, probe: Probe, reserved: int = 0) -> int | None:
+    def allocate_sequence(self, probe: Probe, reserved: int = 0) -> int | None:
         """Allocate a sequence number, or return None if at most ``reserved`` slots are free."""
         context = self.context
-        if len(self._numbers) >= QUESTIONS_MAX - reserved:
+        if len(self._numbers) >= OUTSTANDING_MAX - reserved:
             context.counters.increment("questions_full")
             return None
         sequence = context.rng.getrandbits(32)
@@ -360,12 +360,12 @@ class ProbeTable:
             source = context.learn_source(source, intermediary.address)
             probe.intermediary_acked(intermediary.name, ack)
             return source, False
-        if probe.compares:  # other probes test addresses at which the member may not be
+        if probe.carries_summary:  # other probes test addresses at which the member may not be
             source = context.learn_source(source, probe.address)
-        probe.answered(Way.DIRECT)
+        probe.answered(AckPath.DIRECT)
         if probe.timed is not None:
             self.on_timed_ack(TimedAck(probe.timed, probe.pinged, context.now, is_late=False))
-        return source, probe.compares and source == probe.address
+        return source, probe.carries_summary and source == probe.address
 
     def on_nack(self, nack: Nack) -> None:
         """Route a nack to its probe.

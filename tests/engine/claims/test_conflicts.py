@@ -12,7 +12,7 @@ from trio_gossip._model.events import MemberJoined, MemberUpdated, NameConflict,
 from trio_gossip._model.members import INCARNATION_JUMP_MAX, MemberState
 from trio_gossip.codec.messages import Ack, Alive, Conflict, Dead, Ping, StreamAck
 from trio_gossip.engine._claims.conflicts import PENDING_MAX, VERDICT_QUIET
-from trio_gossip.engine._probe import QUESTIONS_MAX, RESERVED
+from trio_gossip.engine._probe import OUTSTANDING_MAX, RESERVED
 
 NEW = Address("h-new-place", 9)
 
@@ -347,8 +347,8 @@ def test_all_members_agree_on_the_address_of_a_replaced_paused_member(gossip_see
 
 def test_revival_checks_cannot_use_the_slots_reserved_for_probes(monkeypatch):
     """4,096 invented names must not stop all probing for a minute."""
-    monkeypatch.setattr("trio_gossip.engine._probe.QUESTIONS_MAX", RESERVED)
-    assert QUESTIONS_MAX > 2 * RESERVED
+    monkeypatch.setattr("trio_gossip.engine._probe.OUTSTANDING_MAX", RESERVED)
+    assert OUTSTANDING_MAX > 2 * RESERVED
     bench = Bench(**(QUIET | {"scan_interval": 1.0}))
     bench.know("a", "b")
     bench.answer("b")

@@ -196,7 +196,7 @@ def test_the_number_of_revival_checks_is_bounded(monkeypatch):
 
 def test_a_revival_check_is_retried_when_the_probe_table_is_full(monkeypatch):
     bench = bench_with_reaped()
-    monkeypatch.setattr("trio_gossip.engine._probe.QUESTIONS_MAX", 0)
+    monkeypatch.setattr("trio_gossip.engine._probe.OUTSTANDING_MAX", 0)
     accept_table(bench, record("a"))
     assert not pings_to(bench)
     monkeypatch.undo()

@@ -209,6 +209,6 @@ def test_a_revival_prefers_intermediaries_on_other_hosts():
 
 def test_relayed_revivals_leave_room_for_the_pings_of_the_lease(monkeypatch):
     bench = settled("b", quorum=["h-b"], **UNPROBED)
-    monkeypatch.setattr(_probe, "QUESTIONS_MAX", _probe.RESERVED)
+    monkeypatch.setattr(_probe, "OUTSTANDING_MAX", _probe.RESERVED)
     report_return_of_short_lived_a(bench)
     assert not bench.messages(IndirectPing)

@@ -139,7 +139,7 @@ def test_an_intermediary_whose_stream_is_blocked_still_waits_for_the_ack():
 
 def test_an_intermediary_that_cannot_ping_does_not_blame_the_target(monkeypatch):
     bench = watching("x", "a")
-    monkeypatch.setattr("trio_gossip.engine._probe.QUESTIONS_MAX", 0)
+    monkeypatch.setattr("trio_gossip.engine._probe.OUTSTANDING_MAX", 0)
     bench.receive("a", IndirectPing(7, "x", address_of("x"), "a", 400))
     bench.wait(1.0)
     assert not bench.messages(Nack)

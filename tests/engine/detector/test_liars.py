@@ -334,7 +334,7 @@ def check(bench):
     assert rounds == {*parts.detector._busy.values(), *rechecks}
     reprobes = {each for each in waiting.values() if isinstance(each, Reprobe)}
     assert reprobes <= set(policy._reprobes.values())
-    assert policy._private == sum(each.private for each in parts.claims.suspicions.values())
+    assert policy._private_count == sum(each.private for each in parts.claims.suspicions.values())
 
 
 CUT_OFF_AFTER_A_STALL = [

@@ -359,7 +359,7 @@ def test_fast_probes_beyond_the_rate_limit_are_skipped(monkeypatch):
 
 def test_no_fast_probe_starts_without_a_free_sequence_number(monkeypatch):
     bench = held(*OTHERS)
-    monkeypatch.setattr("trio_gossip.engine._probe.QUESTIONS_MAX", 0)
+    monkeypatch.setattr("trio_gossip.engine._probe.OUTSTANDING_MAX", 0)
     break_nearest(bench)
     assert bench.count("questions_full")
     assert not bench.count("quick_looks")

@@ -140,7 +140,7 @@ def test_a_higher_accusation_replaces_a_private_suspicion():
     bench.receive("g", accuse("x", "g", incarnation=3))
     suspicion = suspicion_of(bench, "x")
     assert (suspicion.incarnation, list(suspicion.found)) == (3, ["g"])
-    assert not bench.engine._components.claims.policy._private
+    assert not bench.engine._components.claims.policy._private_count
     assert not probe_targets(bench, Reprobe), "this incarnation has not been probed"
 
 
@@ -244,7 +244,7 @@ def test_a_suspicion_is_cleared_after_three_unconfirmed_rounds():
 def test_a_full_probe_table_leaves_the_second_round_unconfirmed(monkeypatch):
     bench = watching("x", *OTHERS)
     suspect_privately(bench)
-    monkeypatch.setattr("trio_gossip.engine._probe.QUESTIONS_MAX", 0)
+    monkeypatch.setattr("trio_gossip.engine._probe.OUTSTANDING_MAX", 0)
     bench.wait(10.0)
     assert recovered(bench) == [Reason.UNCONFIRMED]
     assert bench.count("questions_full") >= 3

@@ -291,8 +291,10 @@ def test_a_wrong_member_refusal_counts_as_a_closed_port(reason, evidence):
     assert suspicion_of(bench, "x").evidence is evidence
 
 
-def test_an_icmp_error_starts_the_indirect_probes_early_only_once():
+@pytest.mark.parametrize("seconds", [0, 0.3], ids=["before the second ping", "after it"])
+def test_an_icmp_error_starts_the_indirect_probes_early_only_once(seconds):
     bench, ping = probing("x", "a", "b")
+    bench.wait(seconds)
     target = ping.target
     refuse_packet(bench, target)
     assert ping_reqs_of(bench, ping.sequence)
@@ -399,7 +401,7 @@ def test_bad_health_stretches_the_timeout_and_is_counted():
 
 
 def test_no_ping_is_sent_when_the_probe_table_is_full(monkeypatch):
-    monkeypatch.setattr("trio_gossip.engine._probe.QUESTIONS_MAX", 0)
+    monkeypatch.setattr("trio_gossip.engine._probe.OUTSTANDING_MAX", 0)
     bench = Bench(**CALM)
     bench.know("x", "a")
     refuse_packet(bench, "x")

@@ -6,12 +6,12 @@ from trio_gossip._model.members import MemberState
 from trio_gossip.codec.messages import IndirectPing, Ping
 from trio_gossip.engine._probe import Probe
 
-QUESTIONS_MAX = "trio_gossip.engine._probe.QUESTIONS_MAX"
+OUTSTANDING_MAX = "trio_gossip.engine._probe.OUTSTANDING_MAX"
 
 
 def test_an_icmp_error_starts_no_probe_without_a_free_sequence_number(monkeypatch):
     bench = watching("x", *OTHERS)
-    monkeypatch.setattr(QUESTIONS_MAX, 0)
+    monkeypatch.setattr(OUTSTANDING_MAX, 0)
     refuse_packet(bench, "x")
     assert (bench.count("questions_full"), bench.count("looks")) == (1, 0)
     assert not bench.sent
@@ -20,7 +20,7 @@ def test_an_icmp_error_starts_no_probe_without_a_free_sequence_number(monkeypatc
 
 def test_a_probe_asks_only_as_many_intermediaries_as_there_are_free_numbers(monkeypatch):
     bench = watching("x", *OTHERS, helpers=3)
-    monkeypatch.setattr(QUESTIONS_MAX, 2)
+    monkeypatch.setattr(OUTSTANDING_MAX, 2)
     refuse_packet(bench, "x")
     assert (len(bench.messages(Ping)), len(bench.messages(IndirectPing))) == (1, 1)
     assert bench.count("questions_full") == 1
@@ -30,7 +30,7 @@ def test_the_memberlist_detector_skips_probes_until_a_sequence_number_is_free(mo
     bench = Bench(**CALM, detector="memberlist")
     bench.know("a")
     with monkeypatch.context() as patch:
-        patch.setattr(QUESTIONS_MAX, 0)
+        patch.setattr(OUTSTANDING_MAX, 0)
         bench.wait(5.0)
     assert not bench.messages(Ping)
     assert bench.state("a") is MemberState.ALIVE, "a skipped probe is not a failed probe"
@@ -41,7 +41,7 @@ def test_a_dial_back_without_a_free_sequence_number_holds_no_slot(monkeypatch):
     bench = watching("x", "a")
     request = IndirectPing(7, "x", address_of("x"), "x", 400)
     with monkeypatch.context() as patch:
-        patch.setattr(QUESTIONS_MAX, 0)
+        patch.setattr(OUTSTANDING_MAX, 0)
         bench.receive("x", request)
     assert (bench.count("questions_full"), bench.sent) == (1, [])
     bench.receive("x", request)

@@ -142,7 +142,7 @@ def test_only_a_member_gets_a_report_that_is_larger_than_its_request():
 
 def test_a_member_that_cannot_ping_does_not_report_the_requester_as_unreachable(monkeypatch):
     bench = watching("a")
-    monkeypatch.setattr("trio_gossip.engine._probe.QUESTIONS_MAX", 0)
+    monkeypatch.setattr("trio_gossip.engine._probe.OUTSTANDING_MAX", 0)
     bench.receive("a", own_request("a"))
     bench.wait(1.0)
     assert not bench.messages(Ack, to="a")

@@ -149,7 +149,7 @@ def test_an_abandoned_ping_produces_no_result():
 
 
 def test_the_number_of_pending_probes_is_bounded(monkeypatch):
-    monkeypatch.setattr("trio_gossip.engine._probe.QUESTIONS_MAX", 3)
+    monkeypatch.setattr("trio_gossip.engine._probe.OUTSTANDING_MAX", 3)
     bench = Bench(**UNPROBED)
     bench.know("a", "b")
     for token in range(1, 5):
@@ -165,7 +165,7 @@ def test_the_number_of_pending_probes_is_bounded(monkeypatch):
 
 
 def test_a_probe_is_skipped_when_the_probe_table_is_full(monkeypatch):
-    monkeypatch.setattr("trio_gossip.engine._probe.QUESTIONS_MAX", 0)
+    monkeypatch.setattr("trio_gossip.engine._probe.OUTSTANDING_MAX", 0)
     bench = Bench()
     bench.know("a")
     bench.clear()

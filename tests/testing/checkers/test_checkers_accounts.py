@@ -92,7 +92,7 @@ def pending_probes_leak(monkeypatch):
         for _ in range(8):
             self._numbers[self.context.rng.getrandbits(32)] = next(iter(self._numbers.values()))
 
-    patch(monkeypatch, ProbeTable, "draw", after(leak))
+    patch(monkeypatch, ProbeTable, "allocate_sequence", after(leak))
     return "form work ends"
 
 

@@ -175,7 +175,7 @@ def acks_are_ignored(monkeypatch):
 
 @breaks("detection-bound")
 def suspects_are_never_failed(monkeypatch):
-    monkeypatch.setattr(Lifeguard, "expired", nothing)
+    monkeypatch.setattr(Lifeguard, "on_timeout", nothing)
     return "form ends isolate"
 
 

@@ -118,6 +118,8 @@ class Merge:
             self._claims.alive(claim_of(record), origin)
         elif state is MemberState.LEFT:
             self._claims.accusation(Dead(record.incarnation, record.name, record.name), origin)
-        elif not self._claims.policy.listed(record, self._context.table.get(record.name), origin):
+        elif not self._claims.policy.intercept_record(
+            record, self._context.table.get(record.name), origin
+        ):
             accusation = Suspect(record.incarnation, record.name, self._context.name)
             self._claims.accusation(accusation, origin)

@@ -1,7 +1,36 @@
 """The two ends of a push/pull exchange, as stream sessions.
 
-The initiator sends its table first, and the responder replies with its own. Each side merges the
-peer's table only after all of it has arrived and the peer has been accepted.
+A table is the frames ``SyncOpen``, any number of ``SyncMembers``, and ``SyncEnd``. An end is
+*reading* until the peer's ``SyncEnd``. Only then does it check the peer and its cluster, so nothing
+is merged from a table that is incomplete or not accepted. A refusal closes the stream.
+
+:class:`PushPullInitiator` sends its table first, and reports to the callback ``done``::
+
+    state              input                            output                    next state
+    -----------------  -------------------------------  ------------------------  ----------
+    dialling           opened()                         our table's first frames  reading
+    reading            writable()                       its next frames           reading
+    reading            SyncOpen, SyncMembers                                      reading
+    reading            SyncEnd of an accepted peer      close; merge              merging
+    reading            a table that is not accepted     Refusal; done(error)      (ended)
+    dialling, reading  refused(), failed()              done(error)               (ended)
+    merging            the merge has ended              done(count)               (ended)
+    merging            the same for a join, if another  done(NameTakenError)      (ended)
+                       process responds under our name
+
+:class:`PushPullResponder` replies before it merges::
+
+    state    input                           output                    next state
+    -------  ------------------------------  ------------------------  ----------
+    (new)    start()                                                   reading
+    (new)    start(), while leaving or busy  Refusal                   (ended)
+    reading  SyncMembers                                               reading
+    reading  SyncEnd of an accepted peer     our table's first frames  sending
+    reading  a table that is not accepted    Refusal                   (ended)
+    reading  refused(), failed()                                       (ended)
+    sending  writable()                      its next frames           sending
+    sending  the last frame has been sent    close; merge              (ended)
+    sending  failed()                        merge                     (ended)
 """
 
 from __future__ import annotations
@@ -50,10 +79,10 @@ class _PushPullSession(Session):
         self._reader = host.reader()
         self._sender: TableSender | None = None
         self._peer: SyncOpen | None = None
-        self._ended = False
+        self._has_read_table = False
 
     @property
-    def _opening(self) -> SyncOpen:
+    def _peer_opening(self) -> SyncOpen:
         """Return the peer's opening frame."""
         assert self._peer is not None, "a table arrived before its opening frame"
         return self._peer
@@ -66,7 +95,7 @@ class _PushPullSession(Session):
         self._host.streams.send(exchange, *frames, more=more)
         return more
 
-    def _reserve(self, exchange: Exchange, frame: SyncMembers) -> bool:
+    def _buffer(self, exchange: Exchange, frame: SyncMembers) -> bool:
         """Buffer a chunk of records. Refuse the exchange and return False if it exceeds a limit."""
         if self._reader.add(frame):
             return True
@@ -77,14 +106,14 @@ class _PushPullSession(Session):
     def frame(self, exchange: Exchange, frame: Frame) -> None:
         """Read the peer's table, and at its end check the cluster and the peer before using it."""
         host = self._host
-        if self._ended:
+        if self._has_read_table:
             host.streams.unexpected(exchange, frame)
         elif isinstance(frame, SyncOpen) and self._peer is None:
             self._peer = frame
         elif isinstance(frame, SyncMembers) and self._peer is not None:
-            self._reserve(exchange, frame)
+            self._buffer(exchange, frame)
         elif isinstance(frame, SyncEnd) and self._peer is not None:
-            self._ended = True
+            self._has_read_table = True
             # The services' state has its own field, or follows the eight-byte lives; see
             # ``SyncEnd``.
             exchange.state = frame.state or frame.lives[8 * frame.count :][:8]
@@ -160,7 +189,7 @@ class PushPullInitiator(_PushPullSession):
         return self._joining
 
     def _complete(self, exchange: Exchange) -> None:
-        if self._opening.mode != self._mode:
+        if self._peer_opening.mode != self._mode:
             self._refuse(exchange, RefusalReason.MALFORMED, "the answer is in another mode")
             return
         self._host.streams.close(exchange)
@@ -169,16 +198,18 @@ class PushPullInitiator(_PushPullSession):
         def merged() -> None:
             self._context.counters.increment("sync_done")
             if self._joining or not self._host.anti_entropy.compares():
-                self._host.met(self._opening.source, EXCHANGE_MODES[self._mode], exchange.state)
+                self._host.met(
+                    self._peer_opening.source, EXCHANGE_MODES[self._mode], exchange.state
+                )
             self._check_name(exchange)
 
-        self._host.merge.start(exchange, self._opening.source, records, merged)
+        self._host.merge.start(exchange, self._peer_opening.source, records, merged)
 
     def _check_name(self, exchange: Exchange) -> None:
         """Report the result. For a join, first check that our name is not in use."""
         local = self._context.me.member
         held = self._reader.find(local.name)
-        peer = self._opening.source or None  # Not every protocol identifies the peer.
+        peer = self._peer_opening.source or None  # Not every protocol identifies the peer.
         count = len(self._reader.records)
 
         def done(is_taken: bool) -> None:
@@ -234,7 +265,7 @@ class PushPullResponder(_PushPullSession):
     def __init__(self, host: SessionHost, context: Context) -> None:
         super().__init__(host, context)
         host.responders += 1
-        self._held = 0
+        self._buffered_records = 0
 
     def start(self, exchange: Exchange, frame: SyncOpen) -> None:
         """Handle the opening frame, or refuse it if this member is leaving or busy."""
@@ -256,7 +287,7 @@ class PushPullResponder(_PushPullSession):
             # A preflight sends an empty table, so it adds no members.
             return not self._reader.records
         # Older members, which send no cluster id, do not set ``joining`` when they retry a seed.
-        return self._opening.joining or not frame.cluster
+        return self._peer_opening.joining or not frame.cluster
 
     def _end(self, exchange: Exchange) -> None:
         """Merge the peer's table if it was complete and accepted, then release the slot.
@@ -268,7 +299,7 @@ class PushPullResponder(_PushPullSession):
             self._release()
             return
         records = self._reader.records
-        self._host.merge.start(exchange, self._opening.source, records, self._merged)
+        self._host.merge.start(exchange, self._peer_opening.source, records, self._merged)
 
     def _merged(self) -> None:
         self._release()
@@ -276,7 +307,7 @@ class PushPullResponder(_PushPullSession):
 
     def _complete(self, exchange: Exchange) -> None:
         self._sender = self._host.table_sender(
-            False, self._opening.mode, answer=True, peer=self._opening.source
+            False, self._peer_opening.mode, answer=True, peer=self._peer_opening.source
         )
         self.writable(exchange)
 
@@ -287,11 +318,11 @@ class PushPullResponder(_PushPullSession):
     def refused(self, exchange: Exchange, refusal: Refusal) -> None:
         self._release()
 
-    def _reserve(self, exchange: Exchange, frame: SyncMembers) -> bool:
-        if not super()._reserve(exchange, frame):
+    def _buffer(self, exchange: Exchange, frame: SyncMembers) -> bool:
+        if not super()._buffer(exchange, frame):
             return False
         self._host.held += len(frame.records)
-        self._held += len(frame.records)
+        self._buffered_records += len(frame.records)
         if self._host.held <= HELD_TABLES * self._context.config.members_max:
             return True
         self._refuse(exchange, RefusalReason.BUSY, f"{self._context.name} holds too many tables")
@@ -300,7 +331,7 @@ class PushPullResponder(_PushPullSession):
     def _release(self) -> None:
         """Release the exchange's slot and its share of the record budget."""
         self._host.responders -= 1
-        self._host.held -= self._held
+        self._host.held -= self._buffered_records
 
     def failed(self, exchange: Exchange, failure: DialFailure) -> None:
         self._end(exchange)

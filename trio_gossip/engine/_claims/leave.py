@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from trio_gossip._model.addresses import Address
     from trio_gossip._model.members import Member
     from trio_gossip.engine._claims.rules import Claims
-    from trio_gossip.engine._probe import ProbeTable, Way
+    from trio_gossip.engine._probe import AckPath, ProbeTable
     from trio_gossip.engine.outputs import Token
 
 TOLD_MAX: Final = 32
@@ -55,13 +55,13 @@ class LeaveNotice(Probe):
 
     def step(self) -> None:
         context = self._context
-        sequence = self.number()
+        sequence = self.ensure_sequence()
         if sequence is not None:
             message = Leave(sequence, context.me.member.incarnation, context.name)
             context.outbox.packet(self.address, self.name, message)
         self.wait(context.now + context.config.gossip_interval)
 
-    def answered(self, way: Way) -> None:
+    def answered(self, path: AckPath) -> None:
         self.end()
         self.is_acked = True
         self._changed()
@@ -108,7 +108,7 @@ class Leaving:
         context.queue.membership.discard(mine.name)
         if not context.is_duplicate:
             goodbye = Dead(mine.incarnation, mine.name, mine.name)
-            context.queue.urgent.put(mine.name, context.codec.encode(goodbye))
+            context.queue.own_leave.put(mine.name, context.codec.encode(goodbye))
             context.wake_gossip()
         context.timers.set(("leave_timeout", 0), context.now + context.config.leave_timeout)
         for notice in self._notices:
@@ -136,7 +136,7 @@ class Leaving:
         context.timers.cancel(("leave_timeout", 0))
         for goodbye in self._notices:
             goodbye.end()
-        context.queue.urgent.clear()
+        context.queue.own_leave.clear()
         tokens, self._tokens = self._tokens, []
         for token in tokens:
             context.outbox.complete(token, self._acks)

@@ -64,7 +64,7 @@ class SuspicionPolicy(ABC):
     """
 
     @abstractmethod
-    def admitted(self, claim: Suspect, origin: ClaimOrigin) -> Suspect | None:
+    def filter_accusers(self, claim: Suspect, origin: ClaimOrigin) -> Suspect | None:
         """Return the accusation without its untrusted accusers, or None if no accuser remains."""
 
     @abstractmethod
@@ -76,21 +76,21 @@ class SuspicionPolicy(ABC):
         """Handle a further accusation of the suspected incarnation."""
 
     @abstractmethod
-    def expired(self, name: str) -> None:
+    def on_timeout(self, name: str) -> None:
         """Handle the expiry of a suspicion, or of one of its stages (timer callback)."""
 
     @abstractmethod
-    def dropped(self, name: str, suspicion: BaseSuspicion) -> None:
+    def on_removed(self, name: str, suspicion: BaseSuspicion) -> None:
         """Release the timers and probes of a suspicion that has ended for any reason."""
 
     @abstractmethod
-    def listed(self, record: Record, entry: Entry | None, origin: ClaimOrigin) -> bool:
+    def intercept_record(self, record: Record, entry: Entry | None, origin: ClaimOrigin) -> bool:
         """Handle a member that a peer's table lists as suspect or failed.
 
         Return False to have the caller treat the record as an accusation by this member.
         """
 
-    def reported(self, claim: Dead, entry: Entry) -> bool:
+    def intercept_verdict(self, claim: Dead, entry: Entry) -> bool:
         """Handle another member's verdict on an active member.
 
         Return False to have the caller take the verdict over, as memberlist always does.

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from trio_gossip.engine._claims.admission import Admission
     from trio_gossip.engine._claims.builder import ClaimBuilder
     from trio_gossip.engine._claims.origin import ClaimOrigin
-    from trio_gossip.engine._probe import ProbeTable, Way
+    from trio_gossip.engine._probe import AckPath, ProbeTable
     from trio_gossip.engine.membership._table import Tombstone
 
 ASKED_MAX: Final = 4096
@@ -107,7 +107,7 @@ class _RevivalProbe(Probe):
         self.tries = 0
         self.due = self.began
 
-    def answered(self, way: Way) -> None:
+    def answered(self, path: AckPath) -> None:
         self._on_ack(self)
 
 

@@ -263,7 +263,7 @@ class Claims:
             context.table.witness(entry, claim.incarnation)
         elif isinstance(claim, Dead):
             self._ended(claim, entry, origin)
-        elif (admitted := self.policy.admitted(claim, origin)) is None:
+        elif (admitted := self.policy.filter_accusers(claim, origin)) is None:
             return  # The policy trusts none of the accusers.
         elif verdict is Verdict.CONFIRMED:
             self.policy.confirm(admitted, entry, tried)
@@ -335,7 +335,7 @@ class Claims:
             left = with_state(member, MemberState.LEFT, claim.incarnation)
             self._writer.write(left, Reason.GOODBYE, claim)
             return
-        if self.policy.reported(claim, entry):
+        if self.policy.intercept_verdict(claim, entry):
             return  # The policy doubts the verdict, and finds out for itself.
         # An accusation and a dead claim in one packet come from the member that confirmed a crash,
         # which notifies the others directly.

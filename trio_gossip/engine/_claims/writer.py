@@ -253,7 +253,7 @@ class TableWriter:
         """End the suspicion of a member, if there is one."""
         suspicion = self.suspicions.pop(name, None)
         if suspicion is not None:
-            self.policy.dropped(name, suspicion)
+            self.policy.on_removed(name, suspicion)
 
     def grounds(self, name: str) -> Grounds:
         """Return the details of a member's suspicion, or ``NO_GROUNDS`` if it is not a suspect."""

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from trio_gossip._model.members import Member
     from trio_gossip.engine._detector.lifelines import Lifelines
     from trio_gossip.engine._detector.scheduler import ProbeScheduler
-    from trio_gossip.engine._probe import ProbeTable, Way
+    from trio_gossip.engine._probe import AckPath, ProbeTable
     from trio_gossip.engine.membership._table import Entry
 
 FAST_PROBES_PER_SECOND: Final = 20.0
@@ -100,7 +100,7 @@ class FastProbeRound(Probe):
             self.ping()
             self.wait(now + max(PING_SECONDS, self._timeout / PINGS_MAX))
 
-    def answered(self, way: Way) -> None:
+    def answered(self, path: AckPath) -> None:
         """Finish with the target alive. An ack outweighs any refused connection."""
         self._context.guard.heard()
         self._finish(is_gone=False)
@@ -164,7 +164,7 @@ class FastProbe:
             context.counters.increment("quick_looks_full")
             return
         probe = FastProbeRound(self._probes, entry.member, self._ended)
-        if probe.number() is not None:
+        if probe.ensure_sequence() is not None:
             context.counters.increment("quick_looks")
             self._rounds[name] = probe
             probe.start(self._pick_intermediaries(entry.member))

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from trio_gossip.engine._claims.origin import ClaimOrigin
     from trio_gossip.engine._claims.rules import Claims
     from trio_gossip.engine._context import Context
-    from trio_gossip.engine._probe import ProbeTable, Way
+    from trio_gossip.engine._probe import AckPath, ProbeTable
     from trio_gossip.engine.membership._table import Entry
 
 
@@ -80,9 +80,9 @@ class LifeguardProbe(DetectorProbe):
         self.ping_indirect(intermediaries, self._ends - context.now, piggyback=True)
         self.dial(self.target, self._ends - context.now)
 
-    def answered(self, way: Way) -> None:
+    def answered(self, path: AckPath) -> None:
         self._context.awareness.apply(-1)
-        self.record_ack(way, is_prompt=not self._is_late)
+        self.record_ack(path, is_prompt=not self._is_late)
         self._ended(self, False)
 
 
@@ -124,7 +124,7 @@ class LifeguardProber(Detector):
         if entry is None:
             return
         probe = LifeguardProbe(self._probes, entry.member, self._ended)
-        if probe.number() is not None:
+        if probe.ensure_sequence() is not None:
             if context.awareness.score:
                 context.counters.increment("probe_degraded")
             self._probe = probe
@@ -217,7 +217,7 @@ class Lifeguard(SuspicionPolicy):
         self._context = context
         self._claims = claims
 
-    def admitted(self, claim: Suspect, origin: ClaimOrigin) -> Suspect | None:
+    def filter_accusers(self, claim: Suspect, origin: ClaimOrigin) -> Suspect | None:
         return claim
 
     def start(self, claim: Suspect, entry: Entry, tried: tuple[str, ...]) -> Suspicion:
@@ -254,7 +254,7 @@ class Lifeguard(SuspicionPolicy):
             context.enqueue_broadcast(claim)
             context.counters.increment("suspicion_confirmed")
 
-    def expired(self, name: str) -> None:
+    def on_timeout(self, name: str) -> None:
         """Declare a suspect failed because it did not refute in time (timer callback)."""
         suspicion = self._of(name)
         if suspicion.confirmations < suspicion.wanted:
@@ -262,10 +262,10 @@ class Lifeguard(SuspicionPolicy):
         accusation = Dead(suspicion.incarnation, name, self._context.name)
         self._claims.fail(accusation, Reason.SUSPICION_EXPIRED)
 
-    def dropped(self, name: str, suspicion: BaseSuspicion) -> None:
+    def on_removed(self, name: str, suspicion: BaseSuspicion) -> None:
         self._context.timers.cancel(("suspicion", name))
 
-    def listed(self, record: Record, entry: Entry | None, origin: ClaimOrigin) -> bool:
+    def intercept_record(self, record: Record, entry: Entry | None, origin: ClaimOrigin) -> bool:
         return False
 
     def _of(self, name: str) -> Suspicion:

@@ -1,17 +1,33 @@
 """One probe of the evidence detector: direct pings, then ping-reqs and a stream ping.
 
+A round's state is the :class:`RoundStep` that its timer will take. It ends with a
+:class:`RoundOutcome`, which it reports to its owner. It changes no member's state itself. A *stage*
+is a ping, ping-reqs to intermediaries that have not been asked yet, and a stream ping::
+
+    state             input                                      output  next state
+    ----------------  -----------------------------------------  ------  ---------------
+    (new)             start()                                    ping    REPEAT
+    (new)             start(wide=True)                           stage   REPEAT_IN_STAGE
+    REPEAT            timer                                      ping    INDIRECT
+    INDIRECT          timer                                      stage   REPEAT_IN_STAGE
+    REPEAT, INDIRECT  port_closed()                              stage   REPEAT_IN_STAGE
+    REPEAT_IN_STAGE   timer                                      ping    EVALUATE
+    EVALUATE          timer, and no intermediary has responded   stage   REPEAT_IN_STAGE
+    EVALUATE          the same after UNVERIFIED_STAGES repeats,          ISOLATED
+                      if this member has just become isolated
+    EVALUATE          timer, in any other case                           UNANSWERED
+    during a stage    nacks from all of its intermediaries               UNANSWERED
+    during a stage    REFUSED from the stream ping and a nack            UNANSWERED
+    any               an ack, on any path                                ANSWERED
+
 The sequence is SWIM's, with Lifeguard's nacks and buddy system and memberlist's stream ping. It
 differs in these ways:
 
-- The ack timeout adapts to the target's round-trip time. The round is not tied to a protocol
-  period, and ends as soon as its result is known.
-- Each stage pings twice, so that one lost packet does not escalate the probe.
+- The ack timeout adapts to the target's round-trip time, and is not tied to a protocol period.
+- Each ping is repeated, so that one lost packet does not escalate the probe.
 - The stream ping and each nack report evidence: ``REFUSED``, ``STALLED`` or ``SILENT``.
-- If no intermediary responds either, the fault is probably local. The round then tries other
-  intermediaries, and accuses nobody while this member has just become isolated.
-
-An ack on any path ends the round. A round changes no member's state: it reports a
-:class:`RoundOutcome` to its owner, at most once.
+- Silent intermediaries suggest a local fault. The stage is then repeated, unless this member has
+  found the target's port closed.
 """
 
 from __future__ import annotations
@@ -22,7 +38,7 @@ from typing import TYPE_CHECKING, Final
 from trio_gossip._model.failures import Evidence
 from trio_gossip._model.members import MemberState
 from trio_gossip.codec.messages import Suspect
-from trio_gossip.engine._probe import Probe, Way
+from trio_gossip.engine._probe import AckPath, Probe
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
@@ -48,7 +64,7 @@ class RoundStep(Enum):
     """Ping again, in case a packet was lost."""
     INDIRECT = auto()
     """Start an indirect stage: send ping-reqs and a stream ping."""
-    REPEAT_INDIRECT = auto()
+    REPEAT_IN_STAGE = auto()
     """Ping again while the intermediaries are probing."""
     EVALUATE = auto()
     """Evaluate the results, because all paths have timed out."""
@@ -59,9 +75,9 @@ class RoundOutcome(Enum):
 
     ANSWERED = auto()
     """The target acked."""
-    FOUND = auto()
+    UNANSWERED = auto()
     """The target did not ack. ``findings`` has the accusers and their evidence."""
-    NOTHING = auto()
+    ISOLATED = auto()
     """Nobody responded and this member is isolated, so the fault is more likely local."""
 
 
@@ -72,20 +88,20 @@ class DetectorProbe(Probe):
         target: The member's state when the probe started.
     """
 
-    compares = True
+    carries_summary = True
 
     def __init__(self, probes: ProbeTable, target: Member) -> None:
         super().__init__(probes, target.name, target.address)
         self.target = target
 
-    def record_ack(self, way: Way, *, is_prompt: bool) -> None:
+    def record_ack(self, path: AckPath, *, is_prompt: bool) -> None:
         """Record an ack in the statistics.
 
         Each path has its own counter, so that operators can notice when only streams work.
         """
         context = self._context
-        if way is not Way.DIRECT:
-            by_stream = way is Way.STREAM
+        if path is not AckPath.DIRECT:
+            by_stream = path is AckPath.STREAM
             context.counters.increment(
                 "probe_acked_by_stream" if by_stream else "probe_acked_indirectly"
             )
@@ -112,11 +128,11 @@ class ProbeRound(DetectorProbe):
         ended: Called with the outcome, unless the round is cancelled with ``end``.
 
     Attributes:
-        own: The evidence from this member's own stream pings.
+        own_evidence: The evidence from this member's own stream pings.
         lifeline_broke: True if the target's host closed a lifeline and the fast probe was
             inconclusive.
-        closed: True if the host closed our outbound lifeline in an orderly way. Silence then counts
-            as ``REFUSED``.
+        lifeline_closed: True if the host closed our outbound lifeline in an orderly way. Silence
+            then counts as ``REFUSED``.
         silent_for: Seconds by which to backdate a suspicion, because TCP keepalive shows that the
             target was already silent.
     """
@@ -132,19 +148,19 @@ class ProbeRound(DetectorProbe):
         super().__init__(probes, target)
         context = self._context
         self._claims = claims
-        self._ended = ended
+        self._on_end = ended
         self._rto = context.round_trips.timeout(target.name, context.awareness.score)
         self._next = RoundStep.REPEAT
-        self._accuses = False
-        self._stages = 0
-        self._stage: Collection[str] = ()
+        self._sends_accusation = False
+        self._stage_count = 0
+        self._stage_members: Collection[str] = ()
         """The intermediaries of the current stage. Those of earlier stages may still respond."""
-        self._used: Collection[str] = ()
+        self._asked: Collection[str] = ()
         self.timed = target
         self.accused = accused
-        self.own = Evidence.SILENT
+        self.own_evidence = Evidence.SILENT
         self.lifeline_broke = False
-        self.closed = False
+        self.lifeline_closed = False
         self.silent_for = 0.0
 
     def start(
@@ -157,10 +173,10 @@ class ProbeRound(DetectorProbe):
             accuses: Attach the accusation to each ping, so that a live target refutes it.
             besides: Names of intermediaries to avoid, because they have already reported.
         """
-        if self.number() is None:
+        if self.ensure_sequence() is None:
             return False
-        self._accuses = accuses
-        self._used = tuple(besides)
+        self._sends_accusation = accuses
+        self._asked = tuple(besides)
         if wide:
             self._start_indirect_stage()
         else:
@@ -174,14 +190,14 @@ class ProbeRound(DetectorProbe):
                 self._ping_and_wait(RoundStep.INDIRECT, self.began + self._rto)
             case RoundStep.INDIRECT:
                 self._start_indirect_stage()
-            case RoundStep.REPEAT_INDIRECT:
+            case RoundStep.REPEAT_IN_STAGE:
                 self._ping_and_wait(RoundStep.EVALUATE, self._context.now + self._rto + GRACE)
             case _:
                 self._evaluate()
 
     def escalate(self) -> None:
         """Skip the rest of the direct stage, because there is evidence that no ack will arrive."""
-        if not self._stages:
+        if not self._stage_count:
             self._start_indirect_stage()
 
     def _ping_and_wait(self, then: RoundStep, at: float) -> None:
@@ -189,7 +205,7 @@ class ProbeRound(DetectorProbe):
         entry = context.table.get(self.name)
         member = self.target if entry is None else entry.member
         # Check the current entry: a refutation may have arrived since the round started.
-        if (self._accuses and self.accused >= member.incarnation) or (
+        if (self._sends_accusation and self.accused >= member.incarnation) or (
             member.state is MemberState.SUSPECT and not self._claims.is_private(self.name)
         ):
             # Lifeguard's buddy system: the ping itself carries the accusation to refute.
@@ -202,26 +218,26 @@ class ProbeRound(DetectorProbe):
     def _start_indirect_stage(self) -> None:
         """Ping again, send ping-reqs to new intermediaries, and start a stream ping."""
         context = self._context
-        self._stages += 1
-        self._ping_and_wait(RoundStep.REPEAT_INDIRECT, context.now + self._rto)
+        self._stage_count += 1
+        self._ping_and_wait(RoundStep.REPEAT_IN_STAGE, context.now + self._rto)
         intermediaries = context.peers(
-            context.config.helpers, besides=self.target, after=self._used
+            context.config.helpers, besides=self.target, after=self._asked
         )
-        self._stage = self.ping_indirect(intermediaries, 2 * self._rto, piggyback=True)
-        self._used = (*self._used, *self._stage)
+        self._stage_members = self.ping_indirect(intermediaries, 2 * self._rto, piggyback=True)
+        self._asked = (*self._asked, *self._stage_members)
         self.dial(self.target, 2 * self._rto)
 
     # -- responses ----------------------------------------------------------------------
 
-    def answered(self, way: Way) -> None:
+    def answered(self, path: AckPath) -> None:
         context = self._context
-        self.record_ack(way, is_prompt=self._next is RoundStep.REPEAT)
-        if way is Way.DIRECT:
+        self.record_ack(path, is_prompt=self._next is RoundStep.REPEAT)
+        if path is AckPath.DIRECT:
             # A distant member must not lengthen the timeout of members that have no estimate yet.
-            is_late = self._stages > 0 or context.lateness.is_distant(self.target)
+            is_late = self._stage_count > 0 or context.lateness.is_distant(self.target)
             context.round_trips.record(self.name, context.now - self.began, is_late=is_late)
-        if way is not Way.INTERMEDIARY:
-            context.paths.answered(self.name, by_stream=way is Way.STREAM)
+        if path is not AckPath.INTERMEDIARY:
+            context.paths.answered(self.name, by_stream=path is AckPath.STREAM)
         context.awareness.apply(-1)
         context.guard.heard()
         self._finish(RoundOutcome.ANSWERED)
@@ -231,7 +247,7 @@ class ProbeRound(DetectorProbe):
             self._evaluate()
 
     def stream_failed(self, found: Evidence) -> None:
-        self.own = max(self.own, self._context.effective_evidence(found))
+        self.own_evidence = max(self.own_evidence, self._context.effective_evidence(found))
         if self.is_conclusive:
             self._evaluate()
 
@@ -243,7 +259,7 @@ class ProbeRound(DetectorProbe):
     @property
     def _have_all_failed(self) -> bool:
         """Return whether every intermediary of the current stage has sent a nack."""
-        return bool(self._stage) and all(name in self.nacks for name in self._stage)
+        return bool(self._stage_members) and all(name in self.nacks for name in self._stage_members)
 
     @property
     def is_conclusive(self) -> bool:
@@ -251,12 +267,16 @@ class ProbeRound(DetectorProbe):
 
         Further nacks could not change the result.
         """
-        return self.own is Evidence.REFUSED and Evidence.REFUSED in self.nacks.values()
+        return self.own_evidence is Evidence.REFUSED and Evidence.REFUSED in self.nacks.values()
 
     @property
     def _finding(self) -> Evidence:
         """Return this member's own evidence, taking a closed lifeline into account."""
-        return Evidence.REFUSED if self.closed and self.own is Evidence.SILENT else self.own
+        return (
+            Evidence.REFUSED
+            if self.lifeline_closed and self.own_evidence is Evidence.SILENT
+            else self.own_evidence
+        )
 
     @property
     def findings(self) -> dict[str, Evidence]:
@@ -270,8 +290,8 @@ class ProbeRound(DetectorProbe):
         to try, this member must not act as if it were the only possible witness.
         """
         context = self._context
-        if self.is_stalled:
-            self.own = context.effective_evidence(Evidence.STALLED)
+        if self.is_target_stalled:
+            self.own_evidence = context.effective_evidence(Evidence.STALLED)
         if self.nacks:
             context.guard.heard()
             if self._have_all_failed:
@@ -279,16 +299,16 @@ class ProbeRound(DetectorProbe):
         elif self.intermediaries and self._finding is not Evidence.REFUSED:
             context.awareness.apply(+1)
             context.guard.silent(context.now)
-            if self._stages <= UNVERIFIED_STAGES:
+            if self._stage_count <= UNVERIFIED_STAGES:
                 context.counters.increment("probe_unverified")
                 self._start_indirect_stage()
                 return
             if context.now < context.guard.trusted_at:
-                self._finish(RoundOutcome.NOTHING)
+                self._finish(RoundOutcome.ISOLATED)
                 return
         context.counters.increment("probe_failed")
-        self._finish(RoundOutcome.FOUND)
+        self._finish(RoundOutcome.UNANSWERED)
 
     def _finish(self, outcome: RoundOutcome) -> None:
         self.end()
-        self._ended(self, outcome)
+        self._on_end(self, outcome)

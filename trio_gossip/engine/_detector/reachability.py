@@ -25,7 +25,7 @@ from trio_gossip.codec import DecodeError
 from trio_gossip.codec._native.trial import Trial, pack_trial, trial_untrusted
 from trio_gossip.codec.messages import Ack, IndirectPing
 from trio_gossip.engine._detector.responder import NACK_FRACTION, RELAY_SECONDS_MIN
-from trio_gossip.engine._probe import Probe, Way
+from trio_gossip.engine._probe import AckPath, Probe
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -84,7 +84,7 @@ class _SelfProbe(Probe):
         self._pinged = pinged
         self.found: dict[str, Trial] = {}
 
-    def answered(self, way: Way) -> None:
+    def answered(self, path: AckPath) -> None:
         """Do nothing: a self-probe has no direct ping or stream ping that could be acked."""
 
     def intermediary_acked(self, intermediary: str, ack: Ack) -> None:
@@ -340,7 +340,7 @@ class _DialBack(Probe):
         """Send the first ping and the stream ping in parallel."""
         self._ends = self.began + seconds
         self._ended = ended
-        self._ways: set[Way] = set()
+        self._ways: set[AckPath] = set()
         self.wait(self.began + seconds / 2)
         self.ping()
         self.dial(member, seconds)
@@ -350,21 +350,23 @@ class _DialBack(Probe):
             self._finish()
             return
         self.wait(self._ends)
-        if Way.DIRECT not in self._ways:
+        if AckPath.DIRECT not in self._ways:
             self.ping()
 
-    def answered(self, way: Way) -> None:
-        self._ways.add(way)
-        if Way.DIRECT in self._ways and self.stream is None:
+    def answered(self, path: AckPath) -> None:
+        self._ways.add(path)
+        if AckPath.DIRECT in self._ways and self.stream is None:
             self._finish()
 
     def stream_failed(self, found: Evidence) -> None:
-        if Way.DIRECT in self._ways:
+        if AckPath.DIRECT in self._ways:
             self._finish()
 
     def _finish(self) -> None:
         self.end()
-        self._ended(Way.DIRECT in self._ways, Way.STREAM in self._ways if self.dials else None)
+        self._ended(
+            AckPath.DIRECT in self._ways, AckPath.STREAM in self._ways if self.dials else None
+        )
 
 
 class Witness:
@@ -407,7 +409,7 @@ class Witness:
 
         dial_back = _DialBack(self._probes, request.target, request.address)
         # Without a free sequence number, the request is dropped.
-        if dial_back.number() is not None:
+        if dial_back.ensure_sequence() is not None:
             self._requesters.add(source)
             seconds = NACK_FRACTION * request.budget / 1000
             dial_back.start(entry.member, min(max(seconds, RELAY_SECONDS_MIN), TRY_SECONDS), ended)

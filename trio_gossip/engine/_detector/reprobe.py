@@ -18,7 +18,7 @@ from trio_gossip._model.events import Reason
 from trio_gossip._model.failures import Evidence
 from trio_gossip.codec.messages import Suspect
 from trio_gossip.engine._detector.probe_round import ProbeRound, RoundOutcome
-from trio_gossip.engine._probe import Probe, Way
+from trio_gossip.engine._probe import AckPath, Probe
 
 if TYPE_CHECKING:
     from trio_gossip.engine._claims.rules import Claims
@@ -120,14 +120,14 @@ class Reprobe(Probe):
         else:
             self.ping(Suspect(self._suspicion.incarnation, self.name, self._context.name))
 
-    def answered(self, way: Way) -> None:
+    def answered(self, path: AckPath) -> None:
         """Record an ack, and clear the suspicion if it is private.
 
         A public suspicion remains until the suspect refutes it, but the tracker does not declare a
         failure if the final ping was acked.
         """
         self.heard = self._context.now
-        if way is Way.DIRECT:
+        if path is AckPath.DIRECT:
             self._context.guard.heard()
         if self._suspicion.private:
             self._claims.clear_suspicion(self.name, Reason.ANSWERED)
@@ -168,7 +168,7 @@ class Reprobe(Probe):
         if outcome is RoundOutcome.ANSWERED:
             self._claims.clear_suspicion(self.name, Reason.ANSWERED)
             return
-        if outcome is RoundOutcome.FOUND:
+        if outcome is RoundOutcome.UNANSWERED:
             for accuser, evidence in probe.findings.items():
                 suspicion.confirm(accuser, evidence)
             # Publish without confirmation if there is no intermediary, or if this member has been

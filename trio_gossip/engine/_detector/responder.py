@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from trio_gossip.engine._claims.builder import ClaimBuilder
     from trio_gossip.engine._claims.refutation import Refutation
     from trio_gossip.engine._detector.lifelines import Lifelines
-    from trio_gossip.engine._probe import ProbeTable, Way
+    from trio_gossip.engine._probe import AckPath, ProbeTable
 
 NACK_FRACTION: Final = 0.8
 """Fraction of the requester's remaining time after which an intermediary sends its nack (Lifeguard
@@ -81,7 +81,7 @@ class _RelayedProbe(Probe):
     """
 
     # Send digests: a member that is only reachable indirectly gets few other updates.
-    compares = True
+    carries_summary = True
 
     def __init__(
         self,
@@ -111,14 +111,14 @@ class _RelayedProbe(Probe):
 
     def step(self) -> None:
         if not self._again:
-            self._finish(Evidence.STALLED if self.is_stalled else self._found)
+            self._finish(Evidence.STALLED if self.is_target_stalled else self._found)
             return
         self._again = False
         self.wait(self._ends)
         self.ping(piggyback=True)
         self.dial(self._target, max(self._ends - self._context.now, STREAM_SECONDS_MIN))
 
-    def answered(self, way: Way) -> None:
+    def answered(self, path: AckPath) -> None:
         self._finish(None)
 
     def stream_failed(self, found: Evidence) -> None:
@@ -221,8 +221,8 @@ class PingResponder:
         ended = partial(self._ended, message, requester, slot_key)
         relayed = _RelayedProbe(self._probes, entry.member, patience, ended)
         # Without a free sequence number, no ping can be sent, and a nack would blame the target.
-        # `ProbeTable.draw` counts the dropped request as `questions_full`.
-        if relayed.number() is not None:
+        # `ProbeTable.allocate_sequence` counts the dropped request as `questions_full`.
+        if relayed.ensure_sequence() is not None:
             self._relays[slot_key] += 1
             relayed.start(has_ended=self._lifelines.has_ended(message.target))
 
