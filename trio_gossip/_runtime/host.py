@@ -1,4 +1,4 @@
-"""The two interfaces between the driver and its features: :class:`Host` and :class:`Feature`."""
+"""The interfaces between the driver and its features: :class:`DriverHost` and :class:`Feature`."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from trio_gossip.transport import Transport
 
 
-class Host(Protocol):
+class DriverHost(Protocol):
     """The driver, as its features see it. Their other collaborators are passed as arguments.
 
     Attributes:
@@ -75,7 +75,7 @@ class Host(Protocol):
         ...
 
 
-def engine_time(host: Host, now: float) -> float:
+def engine_time(host: DriverHost, now: float) -> float:
     """Convert trio's time to the engine's, also between turns. It stands still during a stall."""
     engine = host.engine
     stalls_at = engine.next_deadline + host.config.stall_threshold

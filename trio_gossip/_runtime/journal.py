@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from trio_gossip._model.events import MemberEvent
     from trio_gossip._runtime.history import History
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
 
 logger = get_logger("trio_gossip.driver")
 
@@ -34,7 +34,7 @@ LINES_BURST: Final = 200.0
 class Journal(Feature):
     """The feature that logs each membership change, and records it in the history."""
 
-    def __init__(self, host: Host, history: History, wall: Callable[[], float]) -> None:
+    def __init__(self, host: DriverHost, history: History, wall: Callable[[], float]) -> None:
         self._host = host
         self._history = history
         self._wall = wall

@@ -17,7 +17,7 @@ from trio_gossip.services._state.records import Scope
 
 if TYPE_CHECKING:
     from trio_gossip._runtime.expiring.maps import ExpiringMaps
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip._runtime.topics.gateway import Topics
     from trio_gossip._runtime.wall_clock import WallClock
     from trio_gossip.services._state.service import State
@@ -61,7 +61,12 @@ class LowMemoryWarning:
     """
 
     def __init__(
-        self, host: Host, wall: WallClock, state: State, expiring: ExpiringMaps, topics: Topics
+        self,
+        host: DriverHost,
+        wall: WallClock,
+        state: State,
+        expiring: ExpiringMaps,
+        topics: Topics,
     ) -> None:
         self._host = host
         self._state = state

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from trio_gossip._model.addresses import Address
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip._runtime.readiness import Readiness
 
 _PROBE_PAUSE_SECONDS: Final = 1.0
@@ -41,7 +41,9 @@ class NameHold:
         advice: The cause and its remedy while the hold applies, or else an empty string.
     """
 
-    def __init__(self, host: Host, readiness: Readiness, catch_up: Callable[[], None]) -> None:
+    def __init__(
+        self, host: DriverHost, readiness: Readiness, catch_up: Callable[[], None]
+    ) -> None:
         self._host = host
         self._readiness = readiness
         self._catch_up = catch_up

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from trio_gossip._model.members import Member
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip.services._rpc.channel import Channel
     from trio_gossip.services._topics.wire import TopicChannel
 
@@ -141,7 +141,7 @@ class Pump:
 
     async def dial(
         self,
-        host: Host,
+        host: DriverHost,
         member: Member,
         service: int,
         on_end: Callable[[str], None],
@@ -341,7 +341,7 @@ class Pump:
         return True
 
 
-async def _open_stream(host: Host, member: Member, seconds: float) -> trio.abc.Stream:
+async def _open_stream(host: DriverHost, member: Member, seconds: float) -> trio.abc.Stream:
     """Open a stream, and start afresh if an outage ends meanwhile, because a dial backs off too.
 
     That happens only once, or a peer that is suspected again and again could prolong it for ever.
@@ -361,7 +361,7 @@ class OpeningKey:
     the stream, because the connection may still be dialling.
     """
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: DriverHost) -> None:
         self._keys = host.transport.keyring
         self._id = b"" if self._keys is None else self._keys.ids()[0]
 

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
     from trio_gossip._model.events import MemberEvent
     from trio_gossip._model.members import Member
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip._runtime.readiness import Readiness
 
 logger = get_logger("trio_gossip.quorum")
@@ -46,7 +46,7 @@ class Quorum(Feature):
     """
 
     def __init__(
-        self, host: Host, readiness: Readiness, catch_up: Callable[[frozenset[str]], None]
+        self, host: DriverHost, readiness: Readiness, catch_up: Callable[[frozenset[str]], None]
     ) -> None:
         self._host = host
         self._readiness = readiness

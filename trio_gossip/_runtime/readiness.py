@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from trio_gossip._model.events import MemberEvent
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip._runtime.watchdog import Poll
 
 SLOW_LOOP_SECONDS: Final = 2.0
@@ -68,7 +68,7 @@ class Readiness(Feature):
         lease_ends_at: When the lease of the setting ``quorum`` ends; infinity without the setting.
     """
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: DriverHost) -> None:
         self._host = host
         self.listeners: list[Callable[[], None]] = []
         self.watchdog = LoopWatchdog()

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
     from trio_gossip._model.events import MemberEvent
     from trio_gossip._model.members import Member
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
 
 _FIRST_PINGS: Final = 2  # one lost datagram is no outage
 _FIRST_PING_SECONDS: Final = 0.1
@@ -57,7 +57,7 @@ before its turn, its connections wait for TCP.
 class Renewal(Feature):
     """The feature that tells when the silence of a peer begins and ends."""
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: DriverHost) -> None:
         self._host = host
         self._silences = host.silences
         self._due: set[str] = set()

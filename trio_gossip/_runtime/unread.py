@@ -14,7 +14,7 @@ from trio_gossip._model.events import Delivery
 
 if TYPE_CHECKING:
     from trio_gossip._model.events import MessageReceived
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
 
 EARLY_MESSAGES_MAX: Final = 1024
 """Maximum number of reliable messages that a starting member keeps for the program's first
@@ -42,7 +42,7 @@ class Startup(Protocol):
 class UnreadMessages:
     """The messages that found no subscription. Each is either handed over, or counted."""
 
-    def __init__(self, host: Host, startup: Startup) -> None:
+    def __init__(self, host: DriverHost, startup: Startup) -> None:
         self._host = host
         self._startup = startup
         self._has_subscribed = False

@@ -13,7 +13,7 @@ from trio_gossip._runtime.expiring.mesh import Mesh
 from trio_gossip.engine._turn.health import LocalFaultGuard
 from trio_gossip.services._expiring.intake import Intake
 from trio_gossip.services._expiring.patience import Patience
-from trio_gossip.services._expiring.replica import Replica
+from trio_gossip.services._expiring.replica import ExpiringReplica
 from trio_gossip.testing import GossipNetwork
 
 pytestmark = pytest.mark.long
@@ -42,7 +42,7 @@ def test_no_expired_row_stays_in_the_store_when_an_older_copy_arrives_late():
     [
         (Intake, "awaited", lambda *_: [], "lost"),
         (ExpiringMap, "flush", staticmethod(trio.lowlevel.checkpoint), "returned"),
-        (Replica, "due_ms", float("inf"), "leak"),
+        (ExpiringReplica, "due_ms", float("inf"), "leak"),
         (Mesh, "wrong_clocks", lambda _: ["w1"], "clock"),
     ],
 )

@@ -31,7 +31,9 @@ class Process:
 
     def __init__(self, location, now_ms, records_max=1000):
         self.now_ms = now_ms
-        self.replica = replica.Replica("a", SKEW_MS, Limits(records_max, 10**6), nullcontext())
+        self.replica = replica.ExpiringReplica(
+            "a", SKEW_MS, Limits(records_max, 10**6), nullcontext()
+        )
         self.backlog = table.Backlog()
         self.tables = {}
         self.file = file.StoreFile(location, "shop", self.tables)

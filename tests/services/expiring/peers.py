@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import nullcontext
 
 from trio_gossip.services._expiring.channels import MemberReport, Receiver, Sender
-from trio_gossip.services._expiring.replica import Replica
+from trio_gossip.services._expiring.replica import ExpiringReplica
 from trio_gossip.services._expiring.room import Limits
 from trio_gossip.services._expiring.rows import value_of
 
@@ -20,7 +20,7 @@ class Peer:
         self.name, self.now, self.says = name, now, MemberReport(0)
         self.counted: list[str] = []
         room = LIMITS._replace(**limits)
-        self.replica = Replica(name, 1000 * SKEW, room, nullcontext(), self.counted.append)
+        self.replica = ExpiringReplica(name, 1000 * SKEW, room, nullcontext(), self.counted.append)
 
     def wall_ms(self) -> float:
         return 1000 * (1.7e9 + self.now)

@@ -7,7 +7,7 @@ import pytest
 from tests.services.jobs.ranked import LEASED, PLAIN, SUSPECT, TAGGED, WORKER, Ranked
 from trio_gossip.services._jobs.board import START_SECONDS
 from trio_gossip.services._jobs.job import JobSpec
-from trio_gossip.services._jobs.tables import Peer, Receipt, Replica
+from trio_gossip.services._jobs.tables import Peer, PeerTable, Receipt
 
 
 def spy(target, method):
@@ -124,5 +124,5 @@ def test_a_limited_decision_leaves_standbys_to_the_next_but_no_runner():
 def test_a_message_looks_only_at_the_claims_that_have_a_rival():
     world = Ranked("abc")
     world.call(PLAIN, "a")
-    with unreadable(Replica, "claims"):
+    with unreadable(PeerTable, "claims"):
         world.message("b", "a")

@@ -4,12 +4,12 @@ from random import Random
 
 import pytest
 
-from trio_gossip.services._replicas.repairs import UNREACHED_MAX, Exchange, Repairs
+from trio_gossip.services._replicas.repairs import UNREACHED_MAX, DueExchange, Repairs
 from trio_gossip.services._replicas.search import Goal, NoStatus, Search, waves
 from trio_gossip.services._replicas.wire import Status, Verb
 
 PEERS = ["a", "b", "c"]
-REPAIR = Exchange(PEERS, Goal.FIRST_HOLDER, Verb.REPAIR)
+REPAIR = DueExchange(PEERS, Goal.FIRST_HOLDER, Verb.REPAIR)
 
 
 @pytest.fixture
@@ -71,7 +71,7 @@ def test_an_announcer_that_has_gone_is_replaced_by_a_repair(repairs):
     repairs.on_announcement("b", 0)
     repairs.on_announcement("d", 0)
     repairs.on_peer_gone("d", 0.5)
-    assert repairs.take(PEERS, 1) == Exchange(["b"], Goal.ANY_HOLDER, None)
+    assert repairs.take(PEERS, 1) == DueExchange(["b"], Goal.ANY_HOLDER, None)
     assert repairs.take(PEERS, 1.5) == REPAIR
 
 

@@ -46,7 +46,7 @@ def _is_ordinary_model(schema: dict[str, Any]) -> bool:
 
 
 class PlainCodec:
-    """The JSON form of one plain type. It refuses no value, and leaves any doubt to ``Codec``.
+    """The JSON form of one plain type. It refuses no value, and leaves doubts to ``TypeCodec``.
 
     Attributes:
         load: Validates JSON.

@@ -12,7 +12,7 @@ from trio_gossip.services._expiring.channels import MemberReport
 
 if TYPE_CHECKING:
     from trio_gossip._runtime.expiring.mesh import Mesh
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip._runtime.readiness import Readiness
     from trio_gossip.services._expiring.channels import Sender
 
@@ -30,7 +30,7 @@ def _is_heir(sender: Sender) -> bool:
 class DrainExpiring:
     """A flush that has all peers fetch what they lack, because this may be the last copy."""
 
-    def __init__(self, host: Host, mesh: Mesh, readiness: Readiness) -> None:
+    def __init__(self, host: DriverHost, mesh: Mesh, readiness: Readiness) -> None:
         self._host = host
         self._mesh = mesh
         self._readiness = readiness

@@ -14,12 +14,12 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from trio_gossip._model.members import Member
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip._runtime.readiness import Readiness
     from trio_gossip.services._expiring.intake import Intake
 
 
-def remark_on_peers(host: Host, topic: str, text: str, names: list[str]) -> None:
+def remark_on_peers(host: DriverHost, topic: str, text: str, names: list[str]) -> None:
     """Log a text that is followed by the names of some peers."""
     host.remark(Remark(topic, f"{text}: {list_keys(names)}"))
 
@@ -27,7 +27,7 @@ def remark_on_peers(host: Host, topic: str, text: str, names: list[str]) -> None
 class KeyWait:
     """The owner of ``Hold.EXPIRING``. A *holder* is a peer that has announced that it has keys."""
 
-    def __init__(self, host: Host, readiness: Readiness, intake: Intake) -> None:
+    def __init__(self, host: DriverHost, readiness: Readiness, intake: Intake) -> None:
         self._host = host
         self._readiness = readiness
         self._intake = intake

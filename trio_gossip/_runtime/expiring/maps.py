@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
     from trio_gossip._runtime.drain import Draining
     from trio_gossip._runtime.history import History
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip._runtime.readiness import Readiness
     from trio_gossip._runtime.state.watch import StateChanges, StateChangesRegistry
     from trio_gossip.services._expiring.replica import Changed, Usage
@@ -65,7 +65,7 @@ class ExpiringMaps:
 
     def __init__(
         self,
-        host: Host,
+        host: DriverHost,
         wall: Callable[[], float],
         readiness: Readiness,
         draining: Draining,

@@ -31,7 +31,7 @@ from trio_gossip.engine.outputs import Remark
 from trio_gossip.services._expiring.channels import MemberReport, Receiver, Sender, send_writes
 from trio_gossip.services._expiring.intake import Intake
 from trio_gossip.services._expiring.patience import PeerStanding
-from trio_gossip.services._expiring.replica import Changed, Replica
+from trio_gossip.services._expiring.replica import Changed, ExpiringReplica
 from trio_gossip.services._expiring.room import Limits
 from trio_gossip.services._state.lineage import list_keys
 from trio_gossip.services._state.store import ignore
@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 
     from trio_gossip._model.events import MemberEvent
     from trio_gossip._model.members import Member
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip._runtime.readiness import Readiness
 
 TICK_SECONDS: Final = 0.1
@@ -90,7 +90,7 @@ class Mesh(Feature):
 
     def __init__(
         self,
-        host: Host,
+        host: DriverHost,
         wall: Callable[[], float],
         readiness: Readiness,
         changed: Callable[[Changed], None],
@@ -102,7 +102,7 @@ class Mesh(Feature):
         config = host.config
         skew_ms = int(1000 * config.state_clock_skew)
         limits = Limits(config.expiring_records_max, config.expiring_bytes_max)
-        self.replica = Replica(config.name, skew_ms, limits, threading.RLock(), host.bump)
+        self.replica = ExpiringReplica(config.name, skew_ms, limits, threading.RLock(), host.bump)
         self.senders: dict[str, Sender] = {}
         self.progress = trio.lowlevel.ParkingLot()
         self.incapable: set[str] = set()

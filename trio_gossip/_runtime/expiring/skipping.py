@@ -15,7 +15,7 @@ from trio_gossip.services._expiring.patience import PeerStanding
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
 
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip.services._expiring.channels import Sender
 
 
@@ -26,7 +26,7 @@ def skipped_peers(senders: Iterable[Sender]) -> list[str]:
     )
 
 
-def skip_stalled_peers(host: Host, senders: Collection[Sender], now: float) -> float:
+def skip_stalled_peers(host: DriverHost, senders: Collection[Sender], now: float) -> float:
     """Skip the live peers that have made no progress for ``floor_stalled``, and warn of them.
 
     Returns:

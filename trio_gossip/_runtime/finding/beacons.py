@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection
 
     from trio_gossip._model.locator import Labels, Locator, QuerySocket
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip._runtime.readiness import Readiness
     from trio_gossip.services._finding.finding import Finding
 
@@ -53,7 +53,7 @@ class Beacons:
     """
 
     def __init__(
-        self, host: Host, locator: Locator, readiness: Readiness, finding: Finding
+        self, host: DriverHost, locator: Locator, readiness: Readiness, finding: Finding
     ) -> None:
         self._host = host
         self._finding = finding

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
     from trio_gossip._model.events import JoinResult, MemberEvent
     from trio_gossip._runtime.drain import Draining
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip._runtime.readiness import Readiness
     from trio_gossip._runtime.rpc.client import RpcClient
     from trio_gossip._runtime.rpc.server import RpcServer
@@ -73,7 +73,7 @@ class Finder(Feature):
 
     def __init__(
         self,
-        host: Host,
+        host: DriverHost,
         readiness: Readiness,
         draining: Draining,
         *,

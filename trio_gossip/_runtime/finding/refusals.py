@@ -21,7 +21,7 @@ from trio_gossip.services._finding.finding import Standing
 
 if TYPE_CHECKING:
     from trio_gossip._model.members import Member
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip._runtime.readiness import Readiness
     from trio_gossip._runtime.rpc.client import RpcClient
     from trio_gossip._runtime.rpc.server import Question, RpcServer
@@ -51,7 +51,7 @@ class RefusalJudge:
 
     def __init__(
         self,
-        host: Host,
+        host: DriverHost,
         readiness: Readiness,
         finding: Finding,
         client: RpcClient,

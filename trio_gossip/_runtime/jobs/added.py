@@ -18,7 +18,7 @@ from trio_gossip.services._jobs.tables import ROWS_MAX
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip._runtime.jobs.runners import Runners
     from trio_gossip.services._jobs.job import JobSpec
 
@@ -51,7 +51,7 @@ class JobHandle:
 class AddedJobs:
     """The jobs of ``add_cron``, ``add_every`` and ``add_singleton``."""
 
-    def __init__(self, host: Host, jobs: Runners) -> None:
+    def __init__(self, host: DriverHost, jobs: Runners) -> None:
         self._host = host
         self._jobs = jobs
         self._scopes: dict[bytes, trio.CancelScope] = {}

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
     from concurrent.futures import Future
 
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip.services._jobs.job import Job, JobSpec
 
 logger = get_logger("trio_gossip.jobs")
@@ -62,7 +62,7 @@ class JobCalls(ABC):
         save: Writes the records to the store, if there is one. ``store/job_records.py`` sets it.
     """
 
-    def __init__(self, host: Host, wall: Callable[[], float], *, has_tokens: bool) -> None:
+    def __init__(self, host: DriverHost, wall: Callable[[], float], *, has_tokens: bool) -> None:
         self._host = host
         self._wall = wall
         self._has_tokens = has_tokens

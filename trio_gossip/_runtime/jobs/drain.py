@@ -10,7 +10,7 @@ from trio_gossip._runtime.readiness import Hold
 
 if TYPE_CHECKING:
     from trio_gossip._runtime.drain import Draining
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip._runtime.jobs.runners import Runners
     from trio_gossip._runtime.readiness import Readiness
     from trio_gossip.services._jobs.job import Job
@@ -32,7 +32,9 @@ class JobsDrain:
     The intake needs no closing, because a member that is leaving offers no jobs.
     """
 
-    def __init__(self, host: Host, jobs: Runners, readiness: Readiness, draining: Draining) -> None:
+    def __init__(
+        self, host: DriverHost, jobs: Runners, readiness: Readiness, draining: Draining
+    ) -> None:
         self._host = host
         self._jobs = jobs
         self._draining = draining

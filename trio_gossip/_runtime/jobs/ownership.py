@@ -18,7 +18,7 @@ from trio_gossip.engine.outputs import Remark
 
 if TYPE_CHECKING:
     from trio_gossip._model.events import MemberEvent
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip.services._jobs.job import JobSpec, Tag
 
 RANKINGS_MAX: Final = 64
@@ -44,7 +44,7 @@ class _Tagged(NamedTuple):
 class Ownership(Feature):
     """A cache of members by tag. With memberlist or Serf, rank alone also starts and stops jobs."""
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: DriverHost) -> None:
         self._host = host
         self._tagged: LRUDict[object, _Tagged] = LRUDict()
         self._jobs: dict[trio.CancelScope, tuple[JobSpec, bool]] = {}

@@ -15,7 +15,7 @@ from trio_gossip._runtime.jobs.calls import JobCalls
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip._runtime.jobs.ownership import Ownership
     from trio_gossip.services._jobs.job import JobSpec
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 class RankedCalls(JobCalls):
     """The calls that offer jobs on a member that goes by rank alone."""
 
-    def __init__(self, host: Host, wall: Callable[[], float], ownership: Ownership) -> None:
+    def __init__(self, host: DriverHost, wall: Callable[[], float], ownership: Ownership) -> None:
         super().__init__(host, wall, has_tokens=False)
         self._ownership = ownership
 

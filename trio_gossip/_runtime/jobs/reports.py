@@ -17,7 +17,7 @@ from trio_gossip.services._jobs.wire import split_name
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Sequence
 
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip.services._jobs.job import Job
     from trio_gossip.services._jobs.record import JobRecord, Result
 
@@ -53,7 +53,7 @@ class _Missed(NamedTuple):
 class Reports:
     """The observer of a member's duties; see :class:`~trio_gossip.services._jobs.duty.Observer`."""
 
-    def __init__(self, host: Host, wake: Callable[[], None]) -> None:
+    def __init__(self, host: DriverHost, wake: Callable[[], None]) -> None:
         self._host = host
         self.wake = wake
         self.silent_seeds: Callable[[], list[str]] = _no_seeds

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
     from trio_gossip._model.events import MemberEvent
     from trio_gossip._runtime.drain import Draining
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip._runtime.jobs.ownership import Ownership
     from trio_gossip.services._jobs.job import Job, JobSpec
     from trio_gossip.services._state.service import State
@@ -52,7 +52,7 @@ class Runners(JobCalls, Feature):
 
     def __init__(
         self,
-        host: Host,
+        host: DriverHost,
         wall: Callable[[], float],
         state: State,
         ownership: Ownership,

@@ -15,7 +15,7 @@ from trio_gossip.services._state.records import Scope
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip.services._state.service import State
 
 FLUSH_SECONDS: Final = 2.0
@@ -41,7 +41,7 @@ _RETRY_SECONDS: Final = 0.02
 class HandoverWrites:
     """A flusher of state to other members. Jobs that move at the same time share one exchange."""
 
-    def __init__(self, driver: Host, state: State) -> None:
+    def __init__(self, driver: DriverHost, state: State) -> None:
         self._state = state
         self._driver = driver
         self._limiter = trio.CapacityLimiter(FLUSHES_MAX)

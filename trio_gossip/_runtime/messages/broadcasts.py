@@ -10,13 +10,13 @@ from trio_gossip._runtime.flush import SILENCE_SECONDS, has_peers
 
 if TYPE_CHECKING:
     from trio_gossip._runtime.drain import Draining
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
 
 
 class DrainBroadcasts:
     """A flush that waits until broadcasts are gossiped, and peers have fetched the large ones."""
 
-    def __init__(self, driver: Host, draining: Draining) -> None:
+    def __init__(self, driver: DriverHost, draining: Draining) -> None:
         self._driver = driver
         self._progress = draining.waiting
         draining.add_output("broadcasts", self.count, self.flush)

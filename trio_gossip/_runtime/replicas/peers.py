@@ -22,7 +22,7 @@ from trio_gossip.services._replicas.wire import (
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip._runtime.jobs.ownership import Ownership
     from trio_gossip._runtime.rpc.client import RpcClient
 
@@ -47,7 +47,9 @@ class Peers:
     A call raises :exc:`UnreachedError`, or :exc:`AnswerError` if the peer could not do its part.
     """
 
-    def __init__(self, host: Host, ownership: Ownership, client: RpcClient, name: str) -> None:
+    def __init__(
+        self, host: DriverHost, ownership: Ownership, client: RpcClient, name: str
+    ) -> None:
         self._host = host
         self._ownership = ownership
         self._client = client

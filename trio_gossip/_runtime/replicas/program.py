@@ -19,7 +19,7 @@ from trio_gossip.engine.outputs import Remark
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
 
 Result = TypeVar("Result")
 
@@ -69,7 +69,7 @@ class Program:
 
     def __init__(
         self,
-        host: Host,
+        host: DriverHost,
         name: str,
         snapshot: Callable[[], object],
         merge: Callable[[bytes], object],

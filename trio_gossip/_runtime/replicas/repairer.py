@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from trio_gossip._runtime.replicas.program import Program
     from trio_gossip._runtime.topics.hub import Hub
     from trio_gossip.services._replicas.loading import Loaded
-    from trio_gossip.services._replicas.repairs import Exchange, Repairs
+    from trio_gossip.services._replicas.repairs import DueExchange, Repairs
 
 GREETINGS_MAX: Final = 10
 """Maximum attempts to tell another member to repair a replica. After that, it is left to
@@ -95,14 +95,14 @@ class Repairer:
         except Exception as error:
             self._program.report_failure(_FAILED, error)
 
-    async def _wait_due(self) -> Exchange:
+    async def _wait_due(self) -> DueExchange:
         await trio.lowlevel.checkpoint()
         while trio.current_time() < self._repairs.due_at:
             with trio.CancelScope() as self._sleep:
                 await trio.sleep_until(self._repairs.due_at)
         return self._repairs.take(self._peers.ranked(), trio.current_time())
 
-    async def _attempt(self, exchange: Exchange) -> None:
+    async def _attempt(self, exchange: DueExchange) -> None:
         """Look for a holder, exchange with it, and tell the schedule how that has ended."""
         repairs = self._repairs
         search = await self._peers.search(exchange.peers, exchange.goal)
@@ -117,7 +117,7 @@ class Repairer:
         else:
             repairs.on_success(exchange, trio.current_time(), has_skipped=bool(search.silent))
 
-    async def _act_on(self, search: Search, exchange: Exchange) -> None:
+    async def _act_on(self, search: Search, exchange: DueExchange) -> None:
         if search.found is not None:
             await self._exchange_in_time(search.found, exchange)
         elif search.silent:
@@ -127,7 +127,7 @@ class Repairer:
         else:  # a lone holder must learn of too large a state before its successor does
             await self._program.snapshot()
 
-    async def _exchange_in_time(self, peer: str, exchange: Exchange) -> None:
+    async def _exchange_in_time(self, peer: str, exchange: DueExchange) -> None:
         seconds = self._repairs.time_limit
         with trio.move_on_after(seconds):
             await self._exchange(peer, exchange)
@@ -135,7 +135,7 @@ class Repairer:
         self._repairs.on_timeout()
         raise CallTimeoutError(f"the exchange with {peer} did not end within {seconds:g} s")
 
-    async def _exchange(self, peer: str, exchange: Exchange) -> None:
+    async def _exchange(self, peer: str, exchange: DueExchange) -> None:
         began = trio.current_time()
         ours = await self._program.snapshot()
         theirs = await self._peers.pull(peer, ours)

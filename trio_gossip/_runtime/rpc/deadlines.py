@@ -11,7 +11,7 @@ from trio_gossip._model.errors import CallTimeoutError
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
 
 
 class Deadline:
@@ -52,7 +52,7 @@ class DeadlineTimer:
     It is not reset when a call ends, so a call that ends in time rarely wakes a task.
     """
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: DriverHost) -> None:
         self._host = host
         self._callbacks: dict[Deadline, Callable[[], None]] = {}
         self._sleep: trio.CancelScope | None = None

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
     from trio_gossip._model.members import Member
     from trio_gossip._runtime.drain import Draining
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip._runtime.readiness import Readiness
     from trio_gossip.services._state.service import State
 
@@ -48,7 +48,7 @@ _Heirs: TypeAlias = dict[str, PeerStatus | None]
 
 
 async def hand_writes_to(
-    host: Host,
+    host: DriverHost,
     name: str,
     pauses: Iterable[float],
     limiter: AbstractAsyncContextManager[object] | None = None,
@@ -80,12 +80,12 @@ async def hand_writes_to(
     return False
 
 
-def _is_active(host: Host, name: str) -> bool:
+def _is_active(host: DriverHost, name: str) -> bool:
     member = host.engine.member(name)
     return member is not None and member.is_active
 
 
-def _has_left(host: Host) -> bool:
+def _has_left(host: DriverHost) -> bool:
     """Return whether this member has stopped or announced its leave, so that retries are futile."""
     return host.stopped or host.engine.is_leaving
 
@@ -99,7 +99,7 @@ class DrainWrites:
     """
 
     def __init__(
-        self, driver: Host, state: State, readiness: Readiness, draining: Draining
+        self, driver: DriverHost, state: State, readiness: Readiness, draining: Draining
     ) -> None:
         self._driver = driver
         self._state = state

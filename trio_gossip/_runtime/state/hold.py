@@ -13,7 +13,7 @@ from trio_gossip.services._state.catch_up import Lack
 from trio_gossip.services._state.commands import StateDoubt
 
 if TYPE_CHECKING:
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip._runtime.readiness import Readiness
     from trio_gossip.services._state.service import State
 
@@ -27,7 +27,7 @@ _HOLDS: Final = {
 class StateHold(Feature):
     """The feature that keeps a member from being ready while it lacks the state."""
 
-    def __init__(self, host: Host, state: State, readiness: Readiness) -> None:
+    def __init__(self, host: DriverHost, state: State, readiness: Readiness) -> None:
         self._host = host
         self._state = state
         self._readiness = readiness

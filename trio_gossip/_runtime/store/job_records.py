@@ -11,7 +11,7 @@ from trio_gossip.services._jobs.record_codec import decode_record_untrusted, enc
 from trio_gossip.services._jobs.wire import JOB_BYTES_MAX
 
 if TYPE_CHECKING:
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip._runtime.jobs.runners import Runners
     from trio_gossip._runtime.store.keeper import Keeper
     from trio_gossip._runtime.store.table import Row
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 JOBS: Final = "jobs"
 
 
-def add_job_records(host: Host, jobs: Runners, keeper: Keeper) -> None:
+def add_job_records(host: DriverHost, jobs: Runners, keeper: Keeper) -> None:
     """Keep a member's job records in its store."""
     records = jobs.board.records
     backlog = keeper.backlog

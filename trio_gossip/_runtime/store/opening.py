@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from trio_gossip._model.config.settings import Config
     from trio_gossip._runtime.drain import Draining
     from trio_gossip._runtime.expiring.maps import ExpiringMaps
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip._runtime.jobs.runners import Runners
     from trio_gossip._runtime.readiness import Readiness
     from trio_gossip.services._state.service import State
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 @asynccontextmanager
 async def open_store(
-    host: Host,
+    host: DriverHost,
     path: str | PathLike[str],
     *,
     readiness: Readiness,

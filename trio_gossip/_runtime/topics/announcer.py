@@ -20,7 +20,7 @@ from trio_gossip.services._hints.wire import OFFER, WANT, KeyKind
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from trio_gossip._runtime.host import Host
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip.services._hints.service import Hints
     from trio_gossip.services._topics.subscriber import Subscriber
 
@@ -42,7 +42,7 @@ class _Paced:
         is_pausing: Whether a request would have to wait for the end of a pause.
     """
 
-    def __init__(self, host: Host, action: Callable[[], float]) -> None:
+    def __init__(self, host: DriverHost, action: Callable[[], float]) -> None:
         self._host = host
         self._action = action
         self._is_requested = False
@@ -72,7 +72,7 @@ class Announcer:
             computed only when the membership changes.
     """
 
-    def __init__(self, host: Host, subscriber: Subscriber, hints: Hints) -> None:
+    def __init__(self, host: DriverHost, subscriber: Subscriber, hints: Hints) -> None:
         self._host = host
         self._subscriber = subscriber
         self._hints = hints

@@ -17,7 +17,7 @@ from trio_gossip.services._expiring.rows import keep_ms_of, slot_of
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
-    from trio_gossip.services._expiring.replica import Replica
+    from trio_gossip.services._expiring.replica import ExpiringReplica
 
 OVERLOAD_SECONDS: Final = 30.0
 """Seconds after which a peer that has not caught up with the writes to expiring maps counts as
@@ -28,7 +28,7 @@ overloaded, if those still outrun its link. The writer then reports the trouble 
 class Backlog:
     """The slots whose latest writes have yet to be queued for one peer, longest waiting first."""
 
-    def __init__(self, replica: Replica) -> None:
+    def __init__(self, replica: ExpiringReplica) -> None:
         self._replica = replica
         self._waiting: OrderedDict[str, int] = OrderedDict()
         """For each slot, the latest mark from before its first unsent write."""

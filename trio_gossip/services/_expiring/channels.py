@@ -32,7 +32,7 @@ from trio_gossip.services._topics.wire import BATCH_BYTES, TopicChannel, pack_ba
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator
 
-    from trio_gossip.services._expiring.replica import Replica
+    from trio_gossip.services._expiring.replica import ExpiringReplica
 
 # The kinds of messages. The numbers are used on the wire.
 WRITES: Final = 1  # from the sender: rows that it has written
@@ -99,7 +99,7 @@ class Proof(Enum):
 class Local(Protocol):
     """The local member, as its connections see it."""
 
-    replica: Replica
+    replica: ExpiringReplica
 
     def wall_ms(self) -> float:
         """Return the wall time in milliseconds."""

@@ -32,7 +32,7 @@ from trio_gossip.services._expiring.rows import (
     value_of,
     value_size_of,
 )
-from trio_gossip.services._expiring.timers import Timers
+from trio_gossip.services._expiring.timers import SlotTimers
 from trio_gossip.services._state.records import COUNTER_BITS, HybridClock
 from trio_gossip.services._state.store import ignore
 
@@ -79,7 +79,7 @@ def _new_deadline_ms(ttl: float, now_ms: float, stamp_ms: int, held_deadline_ms:
     return max(local_deadline_ms, kept_deadline_ms)
 
 
-class Replica:
+class ExpiringReplica:
     """The newest row of each slot. Any thread may call the methods.
 
     Args:
@@ -127,7 +127,7 @@ class Replica:
         self.large: set[str] = set()
         self._clock = HybridClock(skew_ms)
         self._buckets: defaultdict[int, Bucket] = defaultdict(partial(Bucket, self.rows))
-        self._timers = Timers()
+        self._timers = SlotTimers()
         self._hidden_ms = 0
         """The latest deadline of a hidden row. An earlier wall time means a clock correction."""
         self._written: dict[str, bytes] = {}

@@ -6,7 +6,7 @@ import math
 from heapq import heapify, heappop, heappush
 
 
-class Timers:
+class SlotTimers:
     """For each slot, a wall time that is no later than its row's next stage.
 
     A timer is never postponed. It fires early instead, and its owner then sets it again. So a key

@@ -82,7 +82,7 @@ class _Change(NamedTuple):
 
 
 @attrs.define
-class Session:
+class PeerSession:
     """The two numbers under which versions are valid, and what the peer's release understands.
 
     Attributes:
@@ -109,7 +109,7 @@ class Session:
 
 
 @attrs.define
-class Replica:
+class PeerTable:
     """Our copy of a peer's table. The versions are those of the peer's table.
 
     Attributes:
@@ -148,7 +148,7 @@ class Replica:
 
 
 @attrs.define
-class Outbox:
+class PeerOutbox:
     """What a peer has yet to get from us. The versions are those of the local table.
 
     Attributes:
@@ -186,7 +186,7 @@ class Outbox:
 class Receipt:
     """What a peer confirmed in the messages that left our copy of its table complete.
 
-    Claims and leases rely on this, and not on ``Outbox.acked``, which any message can raise.
+    Claims and leases rely on this, and not on ``PeerOutbox.acked``, which any message can raise.
 
     Attributes:
         seen: The latest version of our table that the peer had fully received when it sent the
@@ -238,9 +238,9 @@ class Peer:
     numbers: Numbers
     id: bytes
     is_legacy: bool
-    session: Session
-    replica: Replica
-    outbox: Outbox = attrs.Factory(Outbox)
+    session: PeerSession
+    replica: PeerTable
+    outbox: PeerOutbox = attrs.Factory(PeerOutbox)
     receipt: Receipt = attrs.Factory(Receipt)
     link: Link = attrs.Factory(Link)
     leased_until: float | None = None
@@ -379,8 +379,8 @@ class Tables:
             numbers(member.name),
             member_id(member),
             is_legacy=not has_jobs_service(member),
-            session=Session(self._last_session),
-            replica=Replica(had_rows=member.name in self._dropped),
+            session=PeerSession(self._last_session),
+            replica=PeerTable(had_rows=member.name in self._dropped),
         )
         self.peers[member.name] = peer
         self._dropped.pop(member.name, None)

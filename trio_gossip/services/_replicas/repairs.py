@@ -35,7 +35,7 @@ Further ones are logged and counted (``replica_exchange_failed``).
 
 
 @attrs.frozen
-class Exchange:
+class DueExchange:
     """An exchange that is due.
 
     Attributes:
@@ -96,18 +96,18 @@ class Repairs:
         """Return the time of the next exchange."""
         return min(self._repair_at, self._periodic_at, *self._pull_at.values())
 
-    def take(self, ranked: Sequence[str], now: float) -> Exchange:
+    def take(self, ranked: Sequence[str], now: float) -> DueExchange:
         """Remove the earliest exchange from the schedule, given the peers in order of rank."""
         due_at = self.due_at
         if due_at == self._repair_at:
             self._repair_at = math.inf
-            return Exchange(self._failed_last(ranked), Goal.FIRST_HOLDER, Verb.REPAIR)
+            return DueExchange(self._failed_last(ranked), Goal.FIRST_HOLDER, Verb.REPAIR)
         if due_at == self._periodic_at:
             self._periodic_at = self._next_period(now)
-            return Exchange(self._rng.sample(ranked, len(ranked)), Goal.ANY_HOLDER, Verb.PUSH)
+            return DueExchange(self._rng.sample(ranked, len(ranked)), Goal.ANY_HOLDER, Verb.PUSH)
         announcer = next(iter(self._pull_at))
         del self._pull_at[announcer]
-        return Exchange([announcer], Goal.ANY_HOLDER, None)
+        return DueExchange([announcer], Goal.ANY_HOLDER, None)
 
     def _failed_last(self, peers: Sequence[str]) -> list[str]:
         """Reorder peers, so that one broken holder does not get every attempt."""
@@ -119,7 +119,7 @@ class Repairs:
         """Record that a peer has compared its state with this member's."""
         self._was_pulled = True
 
-    def announces_pull(self, exchange: Exchange, *, outranks_peer: bool) -> bool:
+    def announces_pull(self, exchange: DueExchange, *, outranks_peer: bool) -> bool:
         """Return whether to announce that a pull has changed this member's state.
 
         The peer's own push to the first holder will change nothing now, so those that have already
@@ -138,7 +138,7 @@ class Repairs:
         """Give the next exchange more time, since the link may only be slow."""
         self.time_limit *= 2
 
-    def on_success(self, exchange: Exchange, now: float, *, has_skipped: bool) -> None:
+    def on_success(self, exchange: DueExchange, now: float, *, has_skipped: bool) -> None:
         """Record an exchange. ``has_skipped`` says that it has passed over a silent peer."""
         self._unreached = 0
         self._failed_at.clear()
