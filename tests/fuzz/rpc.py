@@ -21,7 +21,8 @@ from trio_gossip.services._rpc.channel import (
     encode_life,
 )
 from trio_gossip.services._rpc.items import Inlet
-from trio_gossip.services._rpc.responder import HELD_PAYLOADS, Handler, Responder, Slots
+from trio_gossip.services._rpc.responder import Responder
+from trio_gossip.services._rpc.slots import HELD_PAYLOADS, Handler, Slots
 
 CODEC = NativeCodec()
 PAYLOAD_MAX = 50_000

@@ -9,6 +9,7 @@ import trio
 
 from tests.runtime.state_holds import counter, fill
 from tests.slow_lines import slow_lines
+from trio_gossip.codec._services import RELEASE_0_11_CAPABILITY, RELEASE_BITS
 from trio_gossip.engine._streams.requests import _StateResponder
 from trio_gossip.services._state import reconcile
 from trio_gossip_transports import Keyring
@@ -181,7 +182,8 @@ async def test_small_values_fill_a_chunk_unless_the_newcomer_is_older(
     gossip_network, monkeypatch, is_older, chunks
 ):
     if is_older:
-        monkeypatch.setattr("trio_gossip._runtime.driver.RELEASE_0_11_CAPABILITY", 0)
+        older_bits = RELEASE_BITS & ~RELEASE_0_11_CAPABILITY
+        monkeypatch.setattr("trio_gossip._runtime.driver.RELEASE_BITS", older_bits)
     async with gossip_network.cluster("a") as a:
         fill(a, 700, 10)
         encode_chunk = Mock(wraps=reconcile.encode_chunk)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import attrs
 import trio
 
-from trio_gossip._api.cluster import create_cluster
+from trio_gossip._api.running import create_cluster
 from trio_gossip._bootstrap.arguments import as_config_error
 from trio_gossip._bootstrap.own_transport import open_own_transport
 from trio_gossip._bootstrap.ports import listen, may_be_seed

@@ -1,7 +1,7 @@
 """The hooks through which the test kit learns what a program does with its member.
 
-Each hook first tests ``DriverHost.observer``, so that nothing else runs outside the kit. The ends of
-calls come from the tallies. An observer only takes notes: it never waits or changes the member.
+Each hook first tests ``DriverHost.observer``, so that nothing else runs outside the kit. The ends
+of calls come from the tallies. An observer only takes notes: it never waits or changes the member.
 """
 
 from __future__ import annotations

@@ -102,6 +102,17 @@ RELEASES: Final = (
 )
 """The releases, newest first, each with its highest capability, which all its members announce."""
 
+RELEASE_BITS: Final = (
+    RELEASE_0_9_CAPABILITY
+    | RELEASE_0_11_CAPABILITY
+    | RELEASE_0_12_CAPABILITY
+    | RELEASE_0_13_CAPABILITY
+    | RELEASE_0_14_CAPABILITY
+    | RELEASE_0_15_CAPABILITY
+    | RELEASE_0_16_CAPABILITY
+)
+"""The capabilities in ``RELEASES`` that no feature announces, so that the driver has to."""
+
 
 def release_of(member: Member, wire: str) -> str | None:
     """Return the version of trio-gossip that a member's capabilities indicate.

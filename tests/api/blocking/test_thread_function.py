@@ -11,7 +11,7 @@ from trio_gossip import AnswerError
 from trio_gossip._api.blocking.thread_function import ThreadFunction
 from trio_gossip._runtime.rpc import server
 from trio_gossip._runtime.rpc.handler_context import RUNNING
-from trio_gossip.services._rpc.responder import Handler, Slots
+from trio_gossip.services._rpc.slots import Handler, Slots
 from trio_gossip_transports import start_member
 
 

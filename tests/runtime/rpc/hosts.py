@@ -11,7 +11,7 @@ from trio_gossip import Config, GossipError, Member, MemberState
 from trio_gossip._runtime.drain import Draining
 from trio_gossip._runtime.rpc.client import RpcClient
 from trio_gossip._runtime.silences import Silences
-from trio_gossip.services._rpc.responder import Slots
+from trio_gossip.services._rpc.slots import Slots
 
 CONFIG = Config(name="a", message_bytes_max=50_000)
 

@@ -14,7 +14,7 @@ from trio_gossip._runtime.rpc.client import IDLE_SECONDS, PINGS_MAX
 from trio_gossip._runtime.rpc.deadlines import Deadline
 from trio_gossip.codec.messages import Answer, Ask, Refusal, ServiceAnswer
 from trio_gossip.services._rpc.channel import CONTROL, encode_life
-from trio_gossip.services._rpc.responder import Slots
+from trio_gossip.services._rpc.slots import Slots
 
 PING_SECONDS = CONFIG.floor_stalled / PINGS_MAX
 

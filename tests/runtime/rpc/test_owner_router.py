@@ -9,7 +9,7 @@ from tests.runtime.rpc.hosts import LoneHost, client_of
 from tests.runtime.rpc.scripts import Script, refused, unreachable
 from trio_gossip import PeerUnreachableError, QuestionRefusedError
 from trio_gossip._runtime.rpc.owner import MOVE_SECONDS, REDIAL_SECONDS, OwnerRouter
-from trio_gossip.services._rpc.responder import Slots
+from trio_gossip.services._rpc.slots import Slots
 
 
 def router(nursery, script, *, quorum=None, is_draining=False):

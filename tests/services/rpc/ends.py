@@ -6,7 +6,8 @@ from tests.runtime.raw_streams import encoded, frames_in
 from trio_gossip.codec.messages import ServiceAnswer
 from trio_gossip.services._rpc.caller import Caller
 from trio_gossip.services._rpc.channel import DEPTH_SHIFT, STREAMS_MARK, encode_life
-from trio_gossip.services._rpc.responder import Handler, Responder, Slots
+from trio_gossip.services._rpc.responder import Responder
+from trio_gossip.services._rpc.slots import Handler, Slots
 
 PAYLOAD_MAX = 50_000
 

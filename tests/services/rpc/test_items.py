@@ -14,7 +14,8 @@ from trio_gossip.services._rpc.caller import Caller
 from trio_gossip.services._rpc.channel import RETURNS, STREAM_BIT, STREAMS_MARK, YIELDS
 from trio_gossip.services._rpc.items import STREAM_WINDOW_BYTES as WINDOW
 from trio_gossip.services._rpc.items import Inlet
-from trio_gossip.services._rpc.responder import HELD_PAYLOADS, Handler, Responder, Slots
+from trio_gossip.services._rpc.responder import Responder
+from trio_gossip.services._rpc.slots import HELD_PAYLOADS, Handler, Slots
 
 ITEM_MAX = 3 * WINDOW
 SIZES = (0, 1, 20, 20, 5000, WINDOW // 2, WINDOW - 5, WINDOW - 4, WINDOW, ITEM_MAX)

@@ -9,7 +9,7 @@ from tests.fuzz.steps import STEPS_MAX, step
 from trio_gossip import QuestionRefusedError
 from trio_gossip._model.failures import RefusalReason
 from trio_gossip.services._rpc.channel import CHUNK_BYTES
-from trio_gossip.services._rpc.responder import HELD_PAYLOADS
+from trio_gossip.services._rpc.slots import HELD_PAYLOADS
 
 HONEST = (8, 2, 5, 16, 1, 1, 0, 0)
 HOSTILE = (8, 2, 5, 16, 1, 0, 6, 1)

@@ -15,7 +15,8 @@ from trio_gossip.codec.messages import Answer, Ask, Piece
 from trio_gossip.services._rpc.channel import STAMPS_MARK, STREAM_BIT, STREAMS_MARK, TRANSFERS_MAX
 from trio_gossip.services._rpc.items import Inlet
 from trio_gossip.services._rpc.lateness import Stamp, Verdict
-from trio_gossip.services._rpc.responder import STAMPS_MAX, Handler
+from trio_gossip.services._rpc.responder import STAMPS_MAX
+from trio_gossip.services._rpc.slots import Handler
 from trio_gossip.services._rpc.stamps import STAMPS_PER_FRAME, StampFrame, pack_stamp
 
 MARKS = STREAMS_MARK + STAMPS_MARK

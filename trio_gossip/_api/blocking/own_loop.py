@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from trio_gossip._process.program_end import Waitable
     from trio_gossip._runtime.driver import Driver
     from trio_gossip._runtime.rpc.context import Attempt
-    from trio_gossip.services._rpc.responder import Handler
+    from trio_gossip.services._rpc.slots import Handler
 
 R = TypeVar("R")
 

@@ -14,12 +14,12 @@ from trio_gossip._runtime.jobs.run import CURRENT_JOB
 from trio_gossip._runtime.rpc.context import NESTING
 from trio_gossip._runtime.tracing import TRACING
 from trio_gossip.services._rpc.channel import DEPTH_MAX
-from trio_gossip.services._rpc.responder import depth_of
+from trio_gossip.services._rpc.slots import depth_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from trio_gossip.services._rpc.responder import Handler, ServedCall, Slots
+    from trio_gossip.services._rpc.slots import Handler, ServedCall, Slots
 
 RUNNING: Final[ContextVar[tuple[Slots, Handler]]] = ContextVar("running handler")
 """The handler that runs in this context, and the slots of its member."""

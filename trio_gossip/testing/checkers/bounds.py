@@ -100,7 +100,7 @@ class QueueBounds(_Bound):
         self.at_most(process, "queued accusations", accusations, names)
         self.at_most(process, "queued claims", len(queue.membership) - accusations, names)
         self.at_most(process, "queued broadcasts", len(queue.user), config.broadcast_queue_max)
-        self.at_most(process, "queued leave messages", len(queue.urgent), 1)
+        self.at_most(process, "queued leave messages", len(queue.own_leave), 1)
         self.at_most(process, "table entries", len(context_of(process).table), config.members_max)
 
 
