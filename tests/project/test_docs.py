@@ -194,8 +194,11 @@ def test_architecture_md_names_every_engine_part_and_only_existing_files():
 
 
 def test_the_classes_and_functions_that_the_architecture_points_to_exist():
-    found = re.findall(r"`([\w/]+)\.py:([\w.]+)`", (ROOT / "ARCHITECTURE.md").read_text())
-    assert len(found) > 30
+    """The docstrings of packages continue that page."""
+    files = [ROOT / "ARCHITECTURE.md", *project_files(ROOT / "trio_gossip", "__init__.py")]
+    text = "".join(file.read_text() for file in files)
+    found = re.findall(r"`([\w/]+)\.py:([\w.]+)`", text)
+    assert len(found) > 70
     for path, name in found:
         module = import_module(f"trio_gossip.{path.replace('/', '.')}")
         assert attrgetter(name)(module)

@@ -67,4 +67,39 @@ when the program ends.
 Wake-ups are most of what an idle member costs. A check that is due every second, and rarely finds
 anything, belongs in ``GilWatch.poll`` of ``_process/gil.py``. That runs it in the watch's thread,
 and leaves trio asleep. A timer that sends to all peers starts at a point from ``phases.py``.
+
+Following a stop, with paths relative to ``trio_gossip/``:
+
+The block of ``open_cluster`` ends on member ``a``, while one of its jobs is in a shielded cleanup
+that calls ``flush()``.
+
+1. ``_api/running.py:running`` calls ``_runtime/drain.py:Draining.leave``. The drain waits for
+   handlers and jobs, flushes the outputs, and gives up after ``drain_timeout``. Replicas are handed
+   over and saved in this step. The member then announces its leave.
+2. The member's tasks are cancelled. ``_runtime/driver.py:Driver.run`` sets ``stopped``, so that the
+   engine takes no further turn, and calls ``_runtime/stop_timer.py:StopTimer.start``. A failed
+   transport leads here directly, without a drain.
+3. The driver's nursery waits for its tasks, which include the program's handlers and jobs.
+   Meanwhile, a new call waits in ``_runtime/driver.py:Driver.check_running``, so that the error
+   which has stopped the member can reach the program first.
+4. The job's ``flush()`` is such a call, so that task does not end. After half a second, the timer
+   calls ``_runtime/driver.py:Driver.end``, which has each ``_runtime/host.py:Feature`` end its
+   iterators and wake its calls. ``flush()`` raises ``ClusterStoppedError``. If the program's block
+   is still running because the transport has failed, the timer cancels it first.
+5. Once all tasks have ended, ``_runtime/store/keeper.py:Keeper.close`` saves the last changes. It
+   does not depend on step 4.
+6. ``_api/running.py:run_cluster`` cancels the timer, and raises the member's error if there is one.
+   In a stop that took less than half a second, it is this step that wakes the calls.
+
+So whatever a call waits for must be woken by a feature's ``end``. ``tests/api/waits.py`` lists the
+public waits, and a test fails if one is missing there.
+
+Terms:
+
+established
+    Having found or founded a cluster. A ready member is established, and so is one that is only
+    busy or draining.
+catching up
+    Joining, lacking a lease, or waiting for the store, the state or the expiring keys. Such a
+    member refuses the calls of ``ask_owner``.
 """

@@ -8,4 +8,11 @@ except that they recognize a declared error (``services/_rpc/error_payloads.py``
 ``unset.py`` finds a model's unset fields, and ``marks.py`` marks them in white space after its
 JSON. If validation moves or renames them, ``second_reading.py`` finds them again. Whatever shows a
 value to people calls ``without_marks`` of ``_util/white_space.py``.
+
+Terms:
+
+declaration
+    A ``Call``, ``StreamCall``, ``Topic`` or ``SharedValue``: a name with the types of its payloads.
+declared error
+    An exception that a ``Call`` lists. It reaches the caller as itself, and counts as an answer.
 """

@@ -4,4 +4,17 @@
 ``finding.py`` when to search and whether the member is refused. ``ports.py`` limits the packets,
 and ``silence.py`` picks the seeds to report. ``vouching.py`` decides who may end a neighbour's wait
 for DNS. ``_model/refusals.py`` says what a refusal means.
+
+Terms:
+
+beacon
+    An unencrypted datagram in which a process says whether it belongs to the cluster of the member
+    that asked.
+place
+    A host, or one port of it, that a member searches for its cluster.
+signpost
+    A TCP port, chosen by the cluster's name, at which a process tells its own port. Two processes
+    of a host hold them.
+neighbour
+    A member on the same host. Meeting one says nothing about the rest of the cluster.
 """

@@ -4,4 +4,13 @@
 ``loading.py`` decides whether a member that has obtained no snapshot may start without one.
 ``repairs.py`` decides when a holder exchanges snapshots, with whom, and what it announces.
 ``saving.py`` decides when a member saves the state in its store, and what that replaces.
+
+Terms:
+
+holder, heir
+    Of a replica: a member that has loaded its state; the member that merges the state of one that
+    stops.
+pause, rest
+    Of a saved replica: the time between two looks at the store; leaving a save to a peer that has
+    just made one.
 """

@@ -6,4 +6,12 @@ lacks the state, and ``lineage.py`` warns of old and foreign stores.
 ``tests/services/state/test_schedules.py`` breaks each rule on purpose. ``test_shared.py`` and
 ``test_stored.py`` beside it check shared keys in random histories, and
 ``tests/runtime/store/absences.py`` plays the return of old files.
+
+Terms:
+
+behind
+    Having reason to doubt the local copy of the state, and not yet having fetched it from a peer.
+lineage
+    Of a member's shared keys: the installation that they come from (origin), and the newest
+    deletion that it has forgotten (horizon).
 """
