@@ -236,6 +236,17 @@ async def test_the_job_with_an_enums_label_wins_over_the_one_with_its_value(goss
 
 
 @pytest.mark.long
+async def test_forgetting_an_enums_job_twice_spares_the_job_with_its_value(gossip_network):
+    async with gossip_network.cluster("a") as a:
+        await a.run_once("schema-7", nothing)
+        await a.run_once(mixed_enum("schema-7"), nothing)
+        await a.forget_job(mixed_enum("schema-7"))
+        with pytest.raises(LocalProtocolError, match="there is no job"):
+            await a.forget_job(mixed_enum("schema-7"))
+        assert [job.key for job in a.jobs()] == ["schema-7"]
+
+
+@pytest.mark.long
 async def test_an_enum_finds_its_job_although_a_long_tag_hides_the_label(gossip_network):
     tags = {"role": "x" * 200}
     async with gossip_network.cluster("a", tags=tags) as a:
