@@ -18,7 +18,7 @@ class Limit:
     [
         (int, "private", "expected int, not str"),
         (Limit, Limit("private"), "amps: expected int, not str"),
-        (list[int], ["private, input_type=private]"], "expected int, not str"),
+        (list[int], ["private, input_type=private]", "private"], "expected int, not str"),
     ],
 )
 async def test_a_wrong_type_is_named_without_its_value(world, kind, value, problem):

@@ -27,7 +27,8 @@ records. A further payload is not fetched until it is announced again.
 
 WANTED_EACH_MAX: Final = 64
 """Maximum number of pending fetches that one member was the first to announce. A member that does
-not serve what it announces cannot occupy more slots than this.
+not serve what it announces cannot occupy more slots than this. Its further announcements are
+ignored.
 """
 
 ANNOUNCERS_MAX: Final = 8
