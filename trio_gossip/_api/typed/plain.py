@@ -63,7 +63,7 @@ class PlainCodec:
         """Return the payload of a value that arrives exactly as it is, and None for any other."""
         model = self._model
         # A subclass may have further fields, and then fails the comparison below. Giving up early
-        # changes no result, since `Codec` makes the same payload for any value that passes it.
+        # changes no result, since `TypeCodec` makes the same payload for any value that passes it.
         if model is not None and type(value) is not model:
             return None
         # Even a plain value must be read back. It may be NaN, which is written as null, or an
@@ -71,11 +71,11 @@ class PlainCodec:
         try:
             data: bytes = self._write(value, warnings="error")
             read = self.load(data)
-            # A model's own == is slow. A false mismatch only leaves the value to `Codec`.
+            # A model's own == is slow. A false mismatch only leaves the value to `TypeCodec`.
             is_intact = value == read if model is None else value.__dict__ == read.__dict__
             if not is_intact:
                 return None
-        except Exception:  # `Codec` mends or explains it
+        except Exception:  # `TypeCodec` mends or explains it
             return None
         if self._may_have_unset:
             return data + encode_flat(value.__class__, frozenset(value.__pydantic_fields_set__))

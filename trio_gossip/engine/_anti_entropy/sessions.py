@@ -2,7 +2,8 @@
 
 A table is the frames ``SyncOpen``, any number of ``SyncMembers``, and ``SyncEnd``. An end is
 *reading* until the peer's ``SyncEnd``. Only then does it check the peer and its cluster, so nothing
-is merged from a table that is incomplete or not accepted. A refusal closes the stream.
+is merged from a table that is incomplete or not accepted. A table that exceeds a limit is refused
+sooner. A ``Refusal`` closes the stream, and the other end gets it as ``refused()``.
 
 :class:`PushPullInitiator` sends its table first, and reports to the callback ``done``::
 

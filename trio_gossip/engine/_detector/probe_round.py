@@ -4,21 +4,24 @@ A round's state is the :class:`RoundStep` that its timer will take. It ends with
 :class:`RoundOutcome`, which it reports to its owner. It changes no member's state itself. A *stage*
 is a ping, ping-reqs to intermediaries that have not been asked yet, and a stream ping::
 
-    state             input                                      output  next state
-    ----------------  -----------------------------------------  ------  ---------------
-    (new)             start()                                    ping    REPEAT
-    (new)             start(wide=True)                           stage   REPEAT_IN_STAGE
-    REPEAT            timer                                      ping    INDIRECT
-    INDIRECT          timer                                      stage   REPEAT_IN_STAGE
-    REPEAT, INDIRECT  port_closed()                              stage   REPEAT_IN_STAGE
-    REPEAT_IN_STAGE   timer                                      ping    EVALUATE
-    EVALUATE          timer, and no intermediary has responded   stage   REPEAT_IN_STAGE
-    EVALUATE          the same after UNVERIFIED_STAGES repeats,          ISOLATED
-                      if this member has just become isolated
-    EVALUATE          timer, in any other case                           UNANSWERED
-    during a stage    nacks from all of its intermediaries               UNANSWERED
-    during a stage    REFUSED from the stream ping and a nack            UNANSWERED
-    any               an ack, on any path                                ANSWERED
+    state             input                                     output  next state
+    ----------------  ----------------------------------------  ------  ---------------
+    (new)             start()                                   ping    REPEAT
+    (new)             start(wide=True)                          stage   REPEAT_IN_STAGE
+    REPEAT            timer                                     ping    INDIRECT
+    INDIRECT          timer                                     stage   REPEAT_IN_STAGE
+    REPEAT, INDIRECT  escalate(): a closed port or lifeline     stage   REPEAT_IN_STAGE
+    REPEAT_IN_STAGE   timer                                     ping    EVALUATE
+    EVALUATE          timer; in doubt, with a stage left        stage   REPEAT_IN_STAGE
+    EVALUATE          timer; in doubt, with no stage left,              ISOLATED
+                      and this member has just become isolated
+    EVALUATE          timer, in any other case                          UNANSWERED
+    during a stage    nacks from all of its intermediaries              UNANSWERED
+    during a stage    REFUSED from both a nack and the stream           UNANSWERED
+    any               an ack, on any path                               ANSWERED
+
+A round is *in doubt* if it has asked intermediaries, none has responded, and it has not found the
+target's port closed. The fault may then be local, so up to ``UNVERIFIED_STAGES`` stages follow.
 
 The sequence is SWIM's, with Lifeguard's nacks and buddy system and memberlist's stream ping. It
 differs in these ways:
@@ -26,8 +29,6 @@ differs in these ways:
 - The ack timeout adapts to the target's round-trip time, and is not tied to a protocol period.
 - Each ping is repeated, so that one lost packet does not escalate the probe.
 - The stream ping and each nack report evidence: ``REFUSED``, ``STALLED`` or ``SILENT``.
-- Silent intermediaries suggest a local fault. The stage is then repeated, unless this member has
-  found the target's port closed.
 """
 
 from __future__ import annotations

@@ -340,7 +340,7 @@ class _DialBack(Probe):
         """Send the first ping and the stream ping in parallel."""
         self._ends = self.began + seconds
         self._ended = ended
-        self._ways: set[AckPath] = set()
+        self._paths: set[AckPath] = set()
         self.wait(self.began + seconds / 2)
         self.ping()
         self.dial(member, seconds)
@@ -350,22 +350,22 @@ class _DialBack(Probe):
             self._finish()
             return
         self.wait(self._ends)
-        if AckPath.DIRECT not in self._ways:
+        if AckPath.DIRECT not in self._paths:
             self.ping()
 
     def answered(self, path: AckPath) -> None:
-        self._ways.add(path)
-        if AckPath.DIRECT in self._ways and self.stream is None:
+        self._paths.add(path)
+        if AckPath.DIRECT in self._paths and self.stream is None:
             self._finish()
 
     def stream_failed(self, found: Evidence) -> None:
-        if AckPath.DIRECT in self._ways:
+        if AckPath.DIRECT in self._paths:
             self._finish()
 
     def _finish(self) -> None:
         self.end()
         self._ended(
-            AckPath.DIRECT in self._ways, AckPath.STREAM in self._ways if self.dials else None
+            AckPath.DIRECT in self._paths, AckPath.STREAM in self._paths if self.dials else None
         )
 
 
