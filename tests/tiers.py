@@ -11,6 +11,11 @@ def first_quick(count: int, values: Sequence[object]) -> list[object]:
     return [*values[:count], *later]
 
 
+def first_in_ci(count: int, values: Sequence[object]) -> list[object]:
+    """Return the values for ``parametrize``, with all but the first ``count`` marked ``slow``."""
+    return [*values[:count], *map(slow, values[count:])]
+
+
 def only_in_ci(chosen: Sequence[object], values: Sequence[object]) -> list[object]:
     """Return the values for ``parametrize``, with all but the chosen ones marked ``slow``."""
     assert all(value in values for value in chosen), "CI would not play a chosen value"
@@ -28,7 +33,7 @@ def history_seeds(seeds: Sequence[int], quick: int) -> list[object]:
     The first ``quick`` of those are quick.
     """
     in_ci = max(2, len(seeds) // 4)
-    return first_quick(quick, seeds[:in_ci]) + [slow(seed) for seed in seeds[in_ci:]]
+    return [*first_quick(quick, seeds[:in_ci]), *map(slow, seeds[in_ci:])]
 
 
 def slow(*arguments: object) -> object:

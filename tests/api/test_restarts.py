@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from tests.runtime.world import address_of, config_of, names_of, seed_of, soon, state_at, until
+from tests.tiers import slow
 from trio_gossip import (
     Address,
     JoinError,
@@ -51,7 +52,7 @@ MANY = "abcdefghijklmnop"
     [
         *product(ADDRESSES, INCARNATIONS, ["ab", "abcde"]),
         *(
-            (address, incarnation, MANY)
+            slow(address, incarnation, MANY)
             for address, incarnation in zip(ADDRESSES, INCARNATIONS, strict=True)
         ),
     ],

@@ -29,6 +29,7 @@ def compare(options, folder):
     return done.stdout, json.loads(file.read_text())["samples"]
 
 
+@pytest.mark.slow
 @pytest.mark.sockets
 @pytest.mark.parametrize("side", ["lan", "rounds", "go"])
 def test_a_process_starts_and_its_broadcasts_count_at_most_once(side, tmp_path):
@@ -41,6 +42,7 @@ def test_a_process_starts_and_its_broadcasts_count_at_most_once(side, tmp_path):
         assert delay > 0
 
 
+@pytest.mark.slow
 @pytest.mark.sockets
 @pytest.mark.parametrize("case", ["two-killed", "half-killed", "split"])
 def test_a_fault_gives_a_time(case, tmp_path):
@@ -50,6 +52,7 @@ def test_a_fault_gives_a_time(case, tmp_path):
     assert math.isfinite(seconds)
 
 
+@pytest.mark.slow
 @pytest.mark.sockets
 def test_runs_that_hit_their_limit_are_reported(tmp_path):
     output, _ = compare("two-cut-off --profile lan --times 2 --limit 0.1", tmp_path)

@@ -7,6 +7,7 @@ import trio
 
 from tests.runtime.world import address_of, seed_of, soon, until
 from tests.runtime.wrapping import WrappedTransport
+from tests.tiers import slow
 from trio_gossip import Address
 from trio_gossip._model.failures import Reached
 from trio_gossip.engine import Engine
@@ -132,7 +133,7 @@ async def test_a_member_follows_its_host_to_a_new_address(gossip_network, peers,
         await a.ping("z")
 
 
-@pytest.mark.parametrize("seconds", [60, 160])
+@pytest.mark.parametrize("seconds", [slow(60), 160])
 @pytest.mark.parametrize("later_answer", ["wrong", "0.0.0.0"])
 @pytest.mark.parametrize("first_answer", ["z", "stale"])
 async def test_a_firewall_and_a_wrong_answer_leave_a_member_at_its_own_address(

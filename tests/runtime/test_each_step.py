@@ -15,7 +15,7 @@ import trio
 from tests.engine.faulty import let_hook_errors_escape
 from tests.runtime.life import run
 from tests.runtime.world import catching, config_of, seed_of, until
-from tests.tiers import first_quick
+from tests.tiers import first_in_ci, first_quick
 from trio_gossip import (
     JoinError,
     LocalProtocolError,
@@ -25,7 +25,7 @@ from trio_gossip import (
 )
 
 SLICES = 4
-"""Number of tests that share the steps, so that they can run in parallel processes."""
+"""Number of tests that share the steps, so that they can run in parallel. CI runs the first."""
 
 
 @pytest.fixture(autouse=True)
@@ -48,7 +48,7 @@ def test_an_uninterrupted_run_ends_without_an_error():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("part", range(SLICES))
+@pytest.mark.parametrize("part", first_in_ci(1, range(SLICES)))
 @pytest.mark.parametrize("how", ["open", "serve"])
 def test_a_run_cancelled_at_any_step_leaks_nothing(how, part):
     step, cancelled = part + 1, 0
@@ -63,7 +63,7 @@ def test_a_run_cancelled_at_any_step_leaks_nothing(how, part):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("part", range(SLICES))
+@pytest.mark.parametrize("part", first_in_ci(1, range(SLICES)))
 def test_killing_the_peer_at_any_step_raises_only_expected_errors(part):
     step, errors = part + 1, set()
     while True:
@@ -87,7 +87,7 @@ ALLOWED = (
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("part", range(SLICES))
+@pytest.mark.parametrize("part", first_in_ci(1, range(SLICES)))
 @pytest.mark.parametrize("how", ["open", "serve"])
 def test_a_transport_error_at_any_call_propagates_and_ends_the_run(how, part):
     last = run(how=how).calls

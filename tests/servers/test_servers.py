@@ -18,6 +18,7 @@ from urllib.request import urlopen
 
 import pytest
 
+from tests.tiers import only_in_ci
 from trio_gossip import GossipError, MemberFailed, MemberLeft, start_member
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -180,8 +181,13 @@ def server(tmp_path):
             yield Server(tmp_path, watcher, events)
 
 
-@pytest.mark.parametrize("case", CASES.values(), ids=CASES)
-def test_a_stopped_worker_finishes_its_work_and_leaves_without_an_error(server, case):
+IN_CI = ["uvicorn", "gunicorn sync", "Hypercorn", "Granian ASGI", "Celery", "script"]
+"""One case of each server."""
+
+
+@pytest.mark.parametrize("name", only_in_ci(IN_CI, list(CASES)))
+def test_a_stopped_worker_finishes_its_work_and_leaves_without_an_error(server, name):
+    case = CASES[name]
     if "sentry" in case.variants:
         pytest.importorskip("sentry_sdk")
     server.environment["VARIANTS"] = case.variants

@@ -12,6 +12,7 @@ from hypothesis import HealthCheck, Phase, settings
 from hypothesis.stateful import run_state_machine_as_test
 
 from tests.project.files import ROOT, project_files
+from tests.tiers import only_in_ci
 
 SEED_SHOWN = 3
 
@@ -66,7 +67,7 @@ def test_the_documented_program_output_is_current(name: str):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", outputs.TESTS)
+@pytest.mark.parametrize("name", only_in_ci(["partition", "replay", "story"], list(outputs.TESTS)))
 def test_the_documented_pytest_output_is_current(name: str):
     version, *arguments = outputs.TESTS[name]
     assert shown(name) == outputs.tests(version, *arguments), REGENERATE

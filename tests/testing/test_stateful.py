@@ -50,7 +50,7 @@ class Narrow(ClusterMachine):
     checkers = (OneContent,)
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_a_planted_bug_is_found_shrunk_and_reported_as_a_scenario(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

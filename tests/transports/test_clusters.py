@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from tests.runtime.world import PATIENCE, soon, until
+from tests.tiers import first_in_ci, slow
 from tests.transports.encrypted_helpers import K1, K2, K3, rotated, sealing
 from tests.transports.recorded_cluster import recorded_cluster
 from tests.transports.sockets.helpers import LOOPBACK
@@ -66,7 +67,15 @@ async def send_each_kind(made):
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "wrap", [sealed, memberlist, tls, sealed_over_tls, tls_over_sealed, *PACKETS_OVER_TLS]
+    "wrap",
+    [
+        sealed,
+        memberlist,
+        tls,
+        slow(sealed_over_tls),
+        slow(tls_over_sealed),
+        *first_in_ci(1, PACKETS_OVER_TLS),
+    ],
 )
 async def test_a_cluster_delivers_messages_and_detects_a_crash_and_a_restart(
     wrap, monkeypatch, autojump_clock

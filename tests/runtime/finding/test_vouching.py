@@ -6,6 +6,7 @@ from itertools import permutations
 import pytest
 import trio
 
+from tests.tiers import first_in_ci
 from trio_gossip import JoinError, open_member
 from trio_gossip._runtime.finding.refusals import PEERS_ASKED
 
@@ -90,7 +91,10 @@ def orders(*kinds):
 
 @pytest.mark.parametrize(
     "order",
-    [*orders("worker", "local"), *orders("worker", "worker", "local", "seedless")],
+    [
+        *orders("worker", "local"),
+        *first_in_ci(3, list(orders("worker", "worker", "local", "seedless"))),
+    ],
     ids="-".join,
 )
 async def test_no_order_of_starts_ends_the_wait(gossip_network, order):

@@ -5,6 +5,7 @@ import pytest
 from tests.runtime.quorum import planted_bugs
 from tests.runtime.quorum.histories import SERVES_WITHIN, play
 from tests.runtime.quorum.shifting import play_shifting
+from tests.tiers import first_in_ci, only_in_ci
 
 CATCHES = [
     (planted_bugs.lease_too_long, 0, "long_partition", "referee", "unstopped"),
@@ -25,6 +26,14 @@ CATCHES = [
 """Each bug, the seed, scene and layout of a history that catches it, and the promise it breaks."""
 
 SEEDS_SEARCHED = 200
+
+FAULTY_SCENES = [
+    "failed_lookups",
+    "reused_address",
+    "slow_links",
+    "congested_healing",
+    "partial_healing",
+]
 
 
 @pytest.mark.history(12, quick=0)
@@ -52,17 +61,14 @@ def test_those_histories_keep_the_promises_without_a_bug(seed, scene, layout):
 
 @pytest.mark.long
 @pytest.mark.parametrize("detector", SERVES_WITHIN)
-@pytest.mark.parametrize(
-    "scene",
-    ["failed_lookups", "reused_address", "slow_links", "congested_healing", "partial_healing"],
-)
+@pytest.mark.parametrize("scene", only_in_ci(["slow_links"], FAULTY_SCENES))
 def test_both_detectors_keep_the_promises_with_faulty_names_and_links(scene, detector):
     history = play(2, scene, detector=detector)
     assert not history.broken, "\n".join(history.story)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("detector", SERVES_WITHIN)
+@pytest.mark.parametrize("detector", first_in_ci(1, list(SERVES_WITHIN)))
 def test_no_cut_off_member_outlives_its_lease_while_a_partition_shifts(detector):
     history = play_shifting(0, detector)
     assert history.broken <= {"stale", "stale state", "two runners"}, "\n".join(history.story)

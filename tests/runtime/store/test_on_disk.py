@@ -14,6 +14,7 @@ import trio
 
 from tests.cli.processes import agent, refusal, run, run_python
 from tests.compatibility.mixed import PATIENCE
+from tests.tiers import slow
 from trio_gossip import Config, ConfigError, open_member, serve_cluster, start_member
 from trio_gossip._bootstrap import member as bootstrap
 from trio_gossip._bootstrap.first_join import first_join
@@ -138,8 +139,9 @@ async def test_a_write_is_saved_while_the_program_blocks_its_event_loop(path, mo
     assert not thread.is_alive()
 
 
-def test_the_file_opens_after_each_of_a_hundred_kills(path):
-    command = [sys.executable, Path(__file__).with_name("killed_writers.py"), path, "100", "0"]
+@pytest.mark.parametrize("kills", ["20", slow("100")])
+def test_the_file_opens_after_each_of_a_hundred_kills(path, kills):
+    command = [sys.executable, Path(__file__).with_name("killed_writers.py"), path, kills, "0"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=10 * PATIENCE)
     assert done.returncode == 0, done.stderr
     interrupted, keys = map(int, done.stdout.split())

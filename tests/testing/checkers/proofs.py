@@ -20,13 +20,17 @@ def breaking():
     """Return a decorator for functions that break the engine, and the list of cases it fills.
 
     ``@breaks("some-rule")`` names the checker that must detect the fault. The decorated function
-    receives pytest's ``monkeypatch`` and returns the parts of the scenario to run.
+    receives pytest's ``monkeypatch`` and returns the parts of the scenario to run. A proof that
+    takes seconds has ``is_slow``.
     """
     cases = []
 
-    def breaks(name):
+    def breaks(name, *, is_slow=False):
+        marks = [pytest.mark.slow] if is_slow else []
+
         def register(function):
-            cases.append(pytest.param(name, function, id=f"{name}-{function.__name__}"))
+            case_id = f"{name}-{function.__name__}"
+            cases.append(pytest.param(name, function, id=case_id, marks=marks))
             return function
 
         return register

@@ -45,7 +45,7 @@ def ended_as(monkeypatch, state, other):
 # -- incarnations and states ------------------------------------------------------------
 
 
-@breaks("incarnation-monotone")
+@breaks("incarnation-monotone", is_slow=True)
 def proven_incarnation_decreases(monkeypatch):
     def forget(table, entry, member):
         entry.proven = member.incarnation - 1
@@ -85,7 +85,7 @@ def alive_beats_suspect(monkeypatch):
     return "form split"
 
 
-@breaks("no-resurrection")
+@breaks("no-resurrection", is_slow=True)
 def a_second_dead_claim_revives(monkeypatch):
     def make(original):
         def accusation(self, claim, origin, tried=()):
@@ -103,7 +103,7 @@ def a_second_dead_claim_revives(monkeypatch):
     return "form split"
 
 
-@breaks("own-incarnation")
+@breaks("own-incarnation", is_slow=True)
 def peers_raise_the_incarnation(monkeypatch):
     def make(original):
         def accept(self, claim, reason):
@@ -125,7 +125,7 @@ def meta_is_lost(monkeypatch):
     return "form work"
 
 
-@breaks("no-own-death")
+@breaks("no-own-death", is_slow=True)
 def death_is_accepted(monkeypatch):
     def accused(self, incarnation, origin, accusers=()):
         context = self._context
@@ -136,7 +136,7 @@ def death_is_accepted(monkeypatch):
     return "form isolate settle"
 
 
-@breaks("refutation")
+@breaks("refutation", is_slow=True)
 def no_member_refutes(monkeypatch):
     monkeypatch.setattr(Refutation, "raise_incarnation", lambda self, incarnation: False)
     return "form isolate settle"
@@ -151,7 +151,7 @@ def a_failure_is_recorded_as_a_leave(monkeypatch):
     return "form ends"
 
 
-@breaks("goodbye-believed")
+@breaks("goodbye-believed", is_slow=True)
 def a_leave_is_recorded_as_a_failure(monkeypatch):
     ended_as(monkeypatch, MemberState.LEFT, MemberState.FAILED)
     return "form ends"
@@ -166,7 +166,7 @@ def leaves_are_ignored(monkeypatch):
 # -- detector ---------------------------------------------------------------------------
 
 
-@breaks("no-false-failure")
+@breaks("no-false-failure", is_slow=True)
 def acks_are_ignored(monkeypatch):
     monkeypatch.setattr(LifeguardProbe, "answered", nothing)
     monkeypatch.setattr(Refutation, "accused", nothing)

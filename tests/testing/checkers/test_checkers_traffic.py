@@ -68,7 +68,7 @@ def changes_are_ignored(monkeypatch):
     return "form work settle"
 
 
-@breaks("quiescence")
+@breaks("quiescence", is_slow=True)
 def updates_are_retransmitted_forever(monkeypatch):
     def make(original):
         return lambda self, room, pace, now, peer=None: original(
@@ -79,7 +79,7 @@ def updates_are_retransmitted_forever(monkeypatch):
     return "form rest"
 
 
-@breaks("quiescence")
+@breaks("quiescence", is_slow=True)
 def every_ping_triggers_an_update(monkeypatch):
     def send_own_claim(self, message, source):
         self._context.outbox.packet(source, None, self._context.own_claim())
@@ -108,7 +108,7 @@ def gossip_to_oneself(monkeypatch):
     return "form work"
 
 
-@breaks("broadcast-once")
+@breaks("broadcast-once", is_slow=True)
 def duplicates_are_not_filtered(monkeypatch):
     monkeypatch.setattr(DuplicateFilter, "is_new", lambda *arguments: True)
     return "form work"

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.testing.simulation.forming import OF_SEALED
+from tests.tiers import first_in_ci
 from trio_gossip.testing.scenarios.drawing import random_scenario
 from trio_gossip.testing.scenarios.kinds import KINDS
 from trio_gossip.testing.scenarios.player import play
@@ -25,10 +26,7 @@ REGRESSIONS = sorted((Path(__file__).parent / "regressions").glob("*.json"))
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "first",
-    [0, *(pytest.param(first, marks=pytest.mark.long) for first in range(CHUNK, SEEDS, CHUNK))],
-)
+@pytest.mark.parametrize("first", first_in_ci(1, range(0, SEEDS, CHUNK)))
 def test_random_scenarios_violate_no_invariant(first: int) -> None:
     applied: Counter[str] = Counter()
     checked: Counter[str] = Counter()
@@ -60,7 +58,7 @@ def test_regression_scenarios_exist_and_each_has_a_description() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("first", range(0, 48, 6))
+@pytest.mark.parametrize("first", first_in_ci(1, range(0, 48, 6)))
 def test_random_scenarios_violate_no_invariant_on_the_memberlist_wire(first: int) -> None:
     checked: Counter[str] = Counter()
     for seed in range(first, first + 6):

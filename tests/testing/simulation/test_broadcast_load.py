@@ -10,6 +10,7 @@ import pytest
 
 from tests.by_reference import ByReferenceCodec
 from tests.testing.simulation.forming import cluster
+from tests.tiers import slow
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.config.settings import Config
 from trio_gossip._model.errors import BroadcastRateError
@@ -70,7 +71,7 @@ def counted(simulation: Simulation, name: str) -> int:
 # -- overload --------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(("size", "loss"), [(100, 0.0), (400, 0.0), (100, 0.05)])
+@pytest.mark.parametrize(("size", "loss"), [slow(100, 0.0), slow(400, 0.0), (100, 0.05)])
 def test_no_accepted_broadcast_is_lost_at_a_thousand_attempts_per_second(
     size: int, loss: float
 ) -> None:

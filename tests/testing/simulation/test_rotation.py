@@ -57,8 +57,8 @@ def test_a_rotation_under_packet_loss_loses_no_message_and_raises_no_suspicion(
 
 
 def test_a_rotation_run_is_determined_by_its_seed() -> None:
-    assert rotate_under_load(7).digest == rotate_under_load(7).digest
-    assert rotate_under_load(7).digest != rotate_under_load(8).digest
+    first, again, other = (rotate_under_load(seed).digest for seed in (7, 7, 8))
+    assert first == again != other
 
 
 # -- members that missed a rotation ----------------------------------------------------
