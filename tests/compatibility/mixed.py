@@ -8,6 +8,7 @@ import subprocess
 import sys
 import threading
 from contextlib import suppress
+from itertools import cycle, islice
 from pathlib import Path
 
 from tests.compatibility.versions import importing_from
@@ -18,9 +19,13 @@ PATIENCE = 60.0
 """Timeout in real seconds for every wait."""
 
 
+_PORTS = cycle(random.sample(range(10_000, 32_768), 20_000))
+"""The ports in turn, because one that a starting process has yet to bind still looks free."""
+
+
 def lasting_port():
     """Return a free port below the ephemeral range, so that a killed member can bind it again."""
-    for port in random.sample(range(10_000, 32_768), 100):
+    for port in islice(_PORTS, 100):
         with (
             suppress(OSError),
             socket.socket() as tcp,
