@@ -16,6 +16,11 @@ def first_in_ci(count: int, values: Sequence[object]) -> list[object]:
     return [*values[:count], *map(slow, values[count:])]
 
 
+def last_in_ci(values: Sequence[object]) -> list[object]:
+    """Return the values for ``parametrize``, with all but the last marked ``slow``."""
+    return [*map(slow, values[:-1]), values[-1]]
+
+
 def only_in_ci(chosen: Sequence[object], values: Sequence[object]) -> list[object]:
     """Return the values for ``parametrize``, with all but the chosen ones marked ``slow``."""
     assert all(value in values for value in chosen), "CI would not play a chosen value"

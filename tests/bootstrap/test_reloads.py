@@ -20,6 +20,7 @@ import pytest
 from tests.compatibility.versions import importing_from, unpack
 from tests.hosts import hosts
 from tests.project.files import ROOT
+from tests.tiers import last_in_ci
 from trio_gossip_transports import Key, Keyring
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -150,7 +151,7 @@ def test_each_application_is_one_cluster_after_every_step(tmp_path, gossip_seed)
         assert not [text for _, text in running.warnings if "not ready" in text or "split" in text]
 
 
-@pytest.mark.parametrize("with_keys", [False, True])
+@pytest.mark.parametrize("with_keys", last_in_ci([False, True]))
 def test_old_and_new_members_find_each_other_wherever_two_old_ones_do(tmp_path, with_keys):
     versions = {"new": ROOT, "old": unpack("0.4", tmp_path / "old")}
     with site(tmp_path, versions, with_keys=with_keys) as running:

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from tests.compatibility.mixed import PATIENCE, lasting_port
-from tests.compatibility.versions import VERSIONS, importing_from, unpack, versions_since
+from tests.compatibility.versions import importing_from, unpack, versions_since
 from tests.project.files import ROOT
-from tests.tiers import oldest_and_newest, only_in_ci
+from tests.tiers import last_in_ci, oldest_and_newest
 from trio_gossip._util.version import VERSION
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -166,7 +166,7 @@ def test_an_upgrade_from_0_7_and_a_rollback_keep_the_expiring_keys_too(tmp_path)
 
 
 # The two tests above are this one for the oldest versions.
-@pytest.mark.parametrize("version", only_in_ci(VERSIONS[-1:], versions_since("0.8")))
+@pytest.mark.parametrize("version", last_in_ci(versions_since("0.8")))
 def test_an_upgrade_and_a_rollback_lose_nothing_and_repeat_nothing(version, tmp_path):
     hosts = upgrade_and_roll_back(version, tmp_path)
     check_that_the_stores_have_all_expiring_keys(hosts)

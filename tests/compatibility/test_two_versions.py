@@ -165,7 +165,7 @@ def test_a_write_that_gossip_loses_is_repaired_between_versions(version, tmp_pat
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("version", ["0.1", "0.2", "0.3", "0.4"])
+@pytest.mark.parametrize("version", oldest_and_newest(["0.1", "0.2", "0.3", "0.4"]))
 def test_each_release_tolerates_features_and_cannot_hide_them(version, tmp_path, monkeypatch):
     """The new members join through old members only, which drop the features."""
     monkeypatch.setenv("MEMBER_CAPABILITY", str(1 << 300))

@@ -7,7 +7,7 @@ import trio
 
 from tests.runtime.world import address_of, seed_of, soon, until
 from tests.runtime.wrapping import WrappedTransport
-from tests.tiers import slow
+from tests.tiers import last_in_ci, slow
 from trio_gossip import Address
 from trio_gossip._model.failures import Reached
 from trio_gossip.engine import Engine
@@ -109,7 +109,7 @@ async def test_a_useless_answer_changes_nothing(world, first, answer):
     await wait_reached(a, z)
 
 
-@pytest.mark.parametrize("peers", ["a", "abc"])
+@pytest.mark.parametrize("peers", last_in_ci(["a", "abc"]))
 @pytest.mark.parametrize("offline_seconds", [0, 20, 200])
 async def test_a_member_follows_its_host_to_a_new_address(gossip_network, peers, offline_seconds):
     network = gossip_network
@@ -135,7 +135,7 @@ async def test_a_member_follows_its_host_to_a_new_address(gossip_network, peers,
 
 @pytest.mark.parametrize("seconds", [slow(60), 160])
 @pytest.mark.parametrize("later_answer", ["wrong", "0.0.0.0"])
-@pytest.mark.parametrize("first_answer", ["z", "stale"])
+@pytest.mark.parametrize("first_answer", last_in_ci(["z", "stale"]))
 async def test_a_firewall_and_a_wrong_answer_leave_a_member_at_its_own_address(
     gossip_network, first_answer, later_answer, seconds
 ):

@@ -24,6 +24,7 @@ from tests.cli.certificate_files import write_member
 from tests.cli.processes import agent, run_to_end
 from tests.runtime.life import AtStep
 from tests.runtime.world import names_of, next_of
+from tests.tiers import first_in_ci
 from trio_gossip import (
     Config,
     JoinError,
@@ -412,7 +413,7 @@ async def three_agents(folder, options_of):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("mode", ["plain", "sealed", "tls"])
+@pytest.mark.parametrize("mode", first_in_ci(1, ["plain", "sealed", "tls"]))
 async def test_sigkill_is_reported_as_a_failure_and_sigterm_as_a_leave(mode, socket_folder):
     async with three_agents(
         socket_folder, lambda name: (security(mode, socket_folder, name), {})

@@ -9,6 +9,7 @@ import pytest
 from tests.project.files import ROOT
 from tests.project.pages import code_blocks
 from tests.project.terminal import PATIENCE, Terminal, split_session
+from tests.tiers import first_in_ci
 from trio_gossip import MemberFailed, MemberLeft, start_member
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -67,7 +68,7 @@ def assert_members_leave_at_sigterm(server, watcher):
     server.wait()
 
 
-@pytest.mark.parametrize("heading", ["FastAPI", "Django", "Flask"])
+@pytest.mark.parametrize("heading", first_in_ci(1, ["FastAPI", "Django", "Flask"]))
 def test_a_web_application_calls_the_worker_and_outlives_it(terminal, watcher, heading):
     worker = start_worker(terminal)
     server = start_server(terminal, heading)
@@ -84,7 +85,7 @@ def test_a_web_application_calls_the_worker_and_outlives_it(terminal, watcher, h
     assert_members_leave_at_sigterm(server, watcher)
 
 
-@pytest.mark.parametrize("heading", ["FastAPI", "Django", "Flask"])
+@pytest.mark.parametrize("heading", first_in_ci(2, ["FastAPI", "Django", "Flask"]))
 def test_a_web_application_avoids_a_worker_that_hangs(terminal, heading):
     application = terminal.folder / f"{heading.lower()}_app.py"
     application.write_text(application.read_text().replace("timeout=5", "timeout=0.5"))

@@ -12,7 +12,7 @@ from hypothesis import HealthCheck, Phase, settings
 from hypothesis.stateful import run_state_machine_as_test
 
 from tests.project.files import ROOT, project_files
-from tests.tiers import only_in_ci
+from tests.tiers import first_in_ci, only_in_ci
 
 SEED_SHOWN = 3
 
@@ -61,7 +61,7 @@ def test_some_seeds_show_the_race_and_the_page_replays_one_of_them():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", outputs.PROGRAMS)
+@pytest.mark.parametrize("name", first_in_ci(1, list(outputs.PROGRAMS)))
 def test_the_documented_program_output_is_current(name: str):
     assert shown(name) == outputs.program(name), REGENERATE
 

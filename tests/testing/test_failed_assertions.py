@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.tiers import last_in_ci
 from trio_gossip.testing.kit.assertions import PLACES_MAX, FailedAssertions
 
 pytest_plugins = ["pytester"]
@@ -59,7 +60,7 @@ async def test_sound(gossip_network):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("workers", ["-n0", "-n1"])
+@pytest.mark.parametrize("workers", last_in_ci(["-n0", "-n1"]))
 def test_failed_assertions_are_listed_and_change_no_outcome(pytester, workers):
     pytester.makeini("[pytest]\nfilterwarnings = error\n")
     pytester.makepyfile(test_it=TESTS)

@@ -14,6 +14,7 @@ import pytest
 import trio
 
 from tests.cli.processes import agent, running
+from tests.tiers import last_in_ci
 from trio_gossip.cli.terminal import DEBOUNCE_SECONDS
 
 pytestmark = pytest.mark.sockets
@@ -207,7 +208,7 @@ CLOSED = [(0,), (1,), (2,), (0, 1, 2)]
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("closed", CLOSED, ids=["<&-", ">&-", "2>&-", "all"])
+@pytest.mark.parametrize("closed", last_in_ci(CLOSED), ids=["<&-", ">&-", "2>&-", "all"])
 async def test_an_agent_runs_with_closed_standard_streams(closed, tmp_path):
     def close() -> None:
         for descriptor in closed:

@@ -15,6 +15,7 @@ import pytest
 import trio
 
 from tests.cli.certificate_files import write_member
+from tests.tiers import last_in_ci
 from trio_gossip import JoinError, open_member
 from trio_gossip._model import seeds
 from trio_gossip._runtime.finding.signposts import Signpost
@@ -79,7 +80,7 @@ async def until(condition):
             await trio.sleep(0.01)  # neither a refusal nor a counter has an event
 
 
-@pytest.mark.parametrize("key", [None, KEY])
+@pytest.mark.parametrize("key", last_in_ci([None, KEY]))
 async def test_a_seed_means_a_member_on_any_port_behind_another_cluster(start, hosts, key, caplog):
     for number in range(seeds.NEAR_PORTS + 3):
         await start(f"bank-{number}", hosts[0], key and WRONG_KEY, cluster="bank")

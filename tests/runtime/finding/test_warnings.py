@@ -4,6 +4,7 @@ import pytest
 import trio
 
 from tests.runtime.finding.site import HOSTS, is_whole, until
+from tests.tiers import first_in_ci
 from trio_gossip import Address
 from trio_gossip._model.events import JoinResult
 from trio_gossip._runtime.join import Joiner
@@ -20,7 +21,7 @@ def vacant(worker):
 
 @pytest.mark.parametrize(
     "join",
-    [HOSTS, [f"{each}:7946" for each in HOSTS], ["web"]],
+    first_in_ci(2, [HOSTS, [f"{each}:7946" for each in HOSTS], ["web"]]),
     ids=["hosts", "hosts with ports", "one name for all hosts"],
 )
 async def test_a_seed_behind_a_firewall_is_logged_once_although_another_host_is_known(site, join):

@@ -8,12 +8,13 @@ import trio
 
 from tests.runtime.replicas.deployment import Process, deploy, on_both_loops, play
 from tests.slow_lines import slow_lines
+from tests.tiers import first_in_ci
 from trio_gossip import GossipError
 
 pytestmark = pytest.mark.long
 
 
-@pytest.mark.parametrize("writer", range(4))
+@pytest.mark.parametrize("writer", first_in_ci(2, range(4)))
 async def test_a_burst_that_every_reader_has_missed_is_repaired(
     gossip_network, monkeypatch, writer
 ):
