@@ -17,6 +17,7 @@ from trio_gossip._runtime.rpc.deadlines import Deadline
 from trio_gossip.codec.messages import Answer, Ask, ServiceAnswer
 from trio_gossip.services._rpc.channel import STAMPS_MARK, STREAMS_MARK, encode_life
 from trio_gossip.services._rpc.lateness import Lateness, Verdict
+from trio_gossip.services._rpc.responder import Responder
 from trio_gossip.services._rpc.stamps import unpack_stamps
 from trio_gossip.services._rpc.tally import BUILT_IN_PREFIX, ERRORS, REFUSALS
 
@@ -140,7 +141,7 @@ async def test_calls_that_are_shed_and_then_answered_leave_one_warning_and_no_fa
     as_in_real_time, gossip_network, monkeypatch, caplog
 ):
     verdicts = iter([Verdict.SHED] * 30)
-    monkeypatch.setattr(Lateness, "judge", lambda *_, **__: next(verdicts, None))
+    monkeypatch.setattr(Responder, "judge", lambda *_: next(verdicts, None))
     monkeypatch.setattr(Lateness, "proves_overload", lambda *_: True)
     payloads = [bytes([number]) for number in range(10)]
     runs = []
