@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 MOVED: Final[dict[str, str | None]] = {
     "trio_gossip.addresses": "trio_gossip._model.addresses",
     "trio_gossip.answering": "trio_gossip._runtime.rpc.server",
-    "trio_gossip.cluster": "trio_gossip._api.running",  # which imports Cluster too
+    "trio_gossip.cluster": "trio_gossip._api.cluster_alias",
     "trio_gossip.cluster_keys": "trio_gossip._api.keys",
     "trio_gossip.cluster_state": "trio_gossip._api.state",
     "trio_gossip.cluster_statistics": "trio_gossip._api.statistics",

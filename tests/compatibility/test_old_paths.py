@@ -88,6 +88,24 @@ def test_pickles_of_a_released_version_load(released):
     assert errors[0].exceptions[0].may_have_begun is False
 
 
+@pytest.mark.long
+def test_pickled_declarations_of_0_15_load(tmp_path):
+    script = (
+        "import pickle, sys, trio_gossip as g\n"
+        "declared = [g.Call('greet', str, str), g.Topic('news', int), g.SharedValue('cap', int)]\n"
+    )
+    dump = "sys.stdout.buffer.write(pickle.dumps(declared))"
+    loaded = pickle.loads(run(script + dump, unpack("0.15", tmp_path)))
+    expected = {}
+    exec(script, expected)
+    assert repr(loaded) == repr(expected["declared"])
+
+
+def test_the_old_path_of_the_cluster_has_its_functions_and_the_types_of_its_methods():
+    for name in ("Cluster", "open_cluster", "serve_cluster", "Member", "ClusterStoppedError"):
+        assert pkgutil.resolve_name(f"trio_gossip.cluster:{name}") is getattr(trio_gossip, name)
+
+
 @pytest.mark.parametrize("old", [old for old, new in MOVED.items() if new])
 def test_an_old_import_path_is_an_alias_of_the_current_module(old):
     module = importlib.import_module(old)
