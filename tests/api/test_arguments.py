@@ -255,6 +255,18 @@ async def test_an_enum_finds_its_job_although_a_long_tag_hides_the_label(gossip_
         assert a.jobs() == []
 
 
+@pytest.mark.long
+async def test_forgetting_an_enums_job_twice_spares_the_other_one_with_a_long_tag(gossip_network):
+    tags = {"role": "x" * 200}
+    async with gossip_network.cluster("a", tags=tags) as a:
+        await a.run_once("schema-7", nothing, tag=tags)
+        await a.run_once(mixed_enum("schema-7"), nothing, tag=tags)
+        await a.forget_job(mixed_enum("schema-7"), tag=tags)
+        with pytest.raises(LocalProtocolError, match="there is no job"):
+            await a.forget_job(mixed_enum("schema-7"), tag=tags)
+        assert len(a.jobs()) == 1
+
+
 async def job_names(a, key, tag=None):
     for _ in range(2):
         await a.run_once(key, nothing, tag=tag)
