@@ -118,6 +118,27 @@ async def test_a_switched_service_does_not_merge_two_running_clusters(site, gree
     assert site.warnings == {}
 
 
+async def switch_away_from_unequal_hosts(network):
+    async with open_site(network) as site:
+        service = Service(site)
+        blue = await service.start_pods(["10.9.1.1", "10.9.1.2"])
+        blue += await service.start_pods(["10.9.1.3"], number=3)
+        green = await Service(site, "10.96.0.3").start_pods(["10.9.2.1"])
+        await trio.sleep(QUIET_AFTER)
+
+        network.virtual_address(SERVICE, "10.9.2.1")
+        await trio.sleep(30)
+        assert is_whole(blue)
+        assert is_whole(green)
+
+
+@pytest.mark.long
+def test_a_port_that_only_one_host_uses_does_not_keep_the_further_searches_going():
+    # The seed is pinned, because with some others a join itself leaves such a port to follow up on.
+    network = GossipNetwork(0)
+    network.run(switch_away_from_unequal_hosts, network)
+
+
 async def start_behind_second_addresses(site, hosts):
     """Start a first member without seeds, and others whose seeds lead to all hosts by NAT."""
     public = [f"192.0.2.{number + 1}" for number in range(len(hosts))]

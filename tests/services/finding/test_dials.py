@@ -38,10 +38,10 @@ OWN = beacon_of("me")
 SILENT = None
 
 
-def search_of(beacons, *, place=None, peers=None, is_join=True):
+def search_of(beacons, *, place=None, peers=None, is_join=True, **options):
     """Return a search whose survey has found these open ports, each with its response."""
     plan = SurveyPlan(signposts=[SIGNPOST], member_ports=member_ports(), known_open=beacons)
-    search = Search(place or Place(SEED), peers or knowing(), plan, is_join=is_join)
+    search = Search(place or Place(SEED), peers or knowing(), plan, is_join=is_join, **options)
     for port, beacon in beacons.items():
         if beacon is not SILENT:
             search.survey.on_beacon(port, beacon, 0.0)
@@ -241,3 +241,11 @@ def test_an_address_is_taken_for_virtual_only_if_it_is_foreign_and_has_led_to_a_
     search = search_of(beacons, place=Place(searched), peers=knowing(a=member_host))
     dial_all(search)
     assert search.has_led_home is has_led_home
+
+
+@pytest.mark.parametrize(("is_further", "pending"), [(False, [FIRST, SECOND]), (True, [FIRST])])
+def test_a_further_search_leaves_only_a_refusal_to_follow_up_on(is_further, pending):
+    place = Place(SEED)
+    beacons = {FIRST: READY, SECOND: SILENT}
+    dial_all(search_of(beacons, place=place, is_join=False, is_further=is_further), TIMEOUT)
+    assert place.pending == pending

@@ -160,3 +160,15 @@ def test_further_searches_do_not_delay_the_search_for_a_lost_member():
     lost = finding.place(SEED, None)
     assert lost in play_round(finding)
     assert lost in play_round(finding)
+
+
+@pytest.mark.parametrize("full_rounds", [3, FURTHER_SEARCHES, 2 * FURTHER_SEARCHES])
+def test_retired_seeds_do_not_save_the_further_searches_for_later(full_rounds):
+    finding, (balancer,) = behind_load_balancers(knowing(a=ELSEWHERE))
+    retired = [finding.place(f"10.8.0.{index}", None) for index in range(PLACES_PER_ROUND)]
+    for _ in range(full_rounds):
+        assert play_round(finding) == retired
+
+    finding.set_seeds({"web": [Address(balancer.host, 0)]}, 0.0)
+    searched = [place for _ in range(FURTHER_SEARCHES) for place in play_round(finding)]
+    assert searched == [balancer] * max(FURTHER_SEARCHES - full_rounds, 0)

@@ -320,7 +320,8 @@ class Finder(Feature):
             LocalProtocolError: This member has stopped, or has too many commands.
         """
         plan = self._plan(place, self._host.config.stream_timeout if is_join else None)
-        search = Search(place, self.peers, plan, is_join=is_join)
+        is_further = not is_join and self.finding.may_hide_members(place)
+        search = Search(place, self.peers, plan, is_join=is_join, is_further=is_further)
         refusing = [port for port, refusal in place.refusals.items() if refusal.is_certain]
         place.is_busy = True
         try:

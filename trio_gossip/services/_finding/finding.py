@@ -223,7 +223,7 @@ class Finding:
         places = self._open_places(is_established=is_established)
         # Each dial holds a starting member's readiness back, so the further searches begin later.
         if is_established and self._further_searches_left:
-            places += [place for place in self._places.values() if self._may_hide_members(place)]
+            places += [place for place in self._places.values() if self.may_hide_members(place)]
         # The limit on packets is for places where no process is known.
         return [place for place in places if place.pending or place.prober.is_rested(now)]
 
@@ -258,7 +258,7 @@ class Finding:
         expects_member = place.is_seed or place.name is not None
         return expects_member and not self._peers.is_member_at(place, place.port, place.name)
 
-    def _may_hide_members(self, place: Place) -> bool:
+    def may_hide_members(self, place: Place) -> bool:
         """Return whether a seed is closed only because of a member that has another address."""
         if place.port is not None:  # the engine keeps trying such a seed
             return False
@@ -270,7 +270,7 @@ class Finding:
     def take_turns(self, due: Iterable[Place]) -> list[Place]:
         """Return the places of the next round, which then go to the back of the line."""
         idle = [place for place in due if not place.is_busy]
-        further = [place for place in idle if self._may_hide_members(place)]
+        further = [place for place in idle if self.may_hide_members(place)]
         needed = [place for place in idle if place not in further]
         # Refusals come first, because they must be seen again before they expire.
         needed.sort(key=lambda place: not place.refusals)
@@ -279,9 +279,13 @@ class Finding:
         # Further searches get only the spare turns, or they would delay a lost member's return.
         # So a list with several retired seeds leaves them few turns, or none.
         spare_turns = PLACES_PER_ROUND - len(chosen)
-        further = further[: min(spare_turns, self._further_searches_left)]
-        self._further_searches_left -= len(further)
-        chosen += further
+        further = further[: self._further_searches_left]
+        if further:
+            granted = further[:spare_turns]
+            chosen += granted
+            # A round without a spare turn costs one too. A budget that was saved could merge two
+            # clusters at any later time.
+            self._further_searches_left -= max(len(granted), 1)
 
         for place in chosen:
             key = place.host, place.port

@@ -53,12 +53,22 @@ class Search:
         peers: The known members.
         plan: The ports of the survey.
         is_join: Whether to exchange tables even with a known member, and to ignore pauses.
+        is_further: Whether it is one of the further searches of a possible load balancer.
     """
 
-    def __init__(self, place: Place, peers: Peers, plan: SurveyPlan, *, is_join: bool) -> None:
+    def __init__(
+        self,
+        place: Place,
+        peers: Peers,
+        plan: SurveyPlan,
+        *,
+        is_join: bool,
+        is_further: bool = False,
+    ) -> None:
         self._place = place
         self._peers = peers
         self._is_join = is_join
+        self._is_further = is_further
         self.step = SearchStep.SURVEYING
         self.survey = Survey(plan, self._is_enough)
         self.deadline = math.inf
@@ -190,6 +200,10 @@ class Search:
             return [self._own_port]
 
         self.step = SearchStep.DONE
+        if self._is_further:
+            # Behind a load balancer, a port that only some hosts use can look silent. The rounds
+            # would follow up on it outside the budget of further searches, perhaps for ever.
+            self._place.unanswered.clear()
         # A silent process that rejects a dial may just have woken up, and responds next time.
         self._place.is_unsure = bool(self._results) and setback_of(self._best().error).is_rejection
         return []
