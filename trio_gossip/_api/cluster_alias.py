@@ -1,6 +1,6 @@
 """The module behind the released path ``trio_gossip.cluster``, whose names are in two modules.
 
-The imports take every name, because programs also import types such as ``Member`` from that path.
+It takes all their public names, because programs also import types such as ``Member`` from it.
 """
 
 from trio_gossip._api.cluster import *  # noqa: F403

@@ -283,8 +283,8 @@ class Finding:
         if further:
             granted = further[:spare_turns]
             chosen += granted
-            # A round without a spare turn costs one too. A budget that was saved could merge two
-            # clusters at any later time.
+            # A round without a spare turn also uses up one search. Otherwise the budget would
+            # outlast the start, and merge two clusters when a load balancer is switched much later.
             self._further_searches_left -= max(len(granted), 1)
 
         for place in chosen:

@@ -203,6 +203,7 @@ class Search:
         if self._is_further:
             # Behind a load balancer, a port that only some hosts use can look silent. The rounds
             # would follow up on it outside the budget of further searches, perhaps for ever.
+            # So only refusals, which expire, are left to them.
             self._place.unanswered.clear()
         # A silent process that rejects a dial may just have woken up, and responds next time.
         self._place.is_unsure = bool(self._results) and setback_of(self._best().error).is_rejection
