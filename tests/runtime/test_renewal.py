@@ -17,6 +17,7 @@ from tests.slow_lines import slow_lines
 from trio_gossip import (
     Address,
     Config,
+    Gap,
     Member,
     MemberFailed,
     MemberJoined,
@@ -323,13 +324,19 @@ async def test_a_flapping_link_loses_and_repeats_no_message(
     rng = random.Random(gossip_seed)
     a, b = await far_cluster("ab")
     traffic = Traffic(nursery, a, b)
+    failures = world.listen([b], MemberFailed)
     await trio.sleep(2)
     for _ in range(4):
         await outage(world, "a", "b", rng.uniform(3, 7))
         await trio.sleep(rng.uniform(0.8, 2))
     await trio.sleep(20)
     assert traffic.succeeded["topics"][-1] > trio.current_time() - 1
-    assert traffic.received == [b"%d" % number for number in range(len(traffic.received))]
+    # A suspicion can outlast the breaks between outages. The subscriber is then told that the
+    # sender is gone, but must still get every message.
+    gone = Gap("a", "gone")
+    assert traffic.received.count(gone) <= len(failures)
+    messages = [item for item in traffic.received if item != gone]
+    assert messages == [b"%d" % number for number in range(len(messages))]
 
 
 @pytest.mark.long

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from tests.runtime.finding.site import KEY, WRONG_KEY, is_whole, open_site, until
-from trio_gossip.services._finding.finding import FURTHER_SEARCHES
+from trio_gossip.services._finding.finding import FURTHER_SEARCHES, REFUSING_SECONDS
 from trio_gossip.testing import GossipNetwork
 
 SERVICE = "10.96.0.1"
@@ -86,6 +86,12 @@ async def boot_together(network, choice):
         assert await until(is_settled, QUIET_AFTER), [each.view for each in site.workers]
         await trio.sleep(5)
         assert is_settled()
+        if timing["lists_unready"]:
+            # A query can reach a running pod, and its dial one that has not started. Twice in a
+            # row, that looks like a refusal, as the manual says. The report has to end.
+            await until(
+                lambda: all(each.trouble != "refusing" for each in site.workers), REFUSING_SECONDS
+            )
         assert [each.trouble for each in site.workers] == [None] * pods
 
 
