@@ -191,6 +191,9 @@ class History:
                         by_stream = f"{address} does not know our key"
                         by_packet = f"{address} reports that it does not know our key"
                         self.excuses.allow(survivor, Excuse.REUSED_PORT, by_stream, by_packet)
+                    else:  # a retry by stream gets far enough to tell its name
+                        words = f"and {survivor.name} to another one"
+                        self.excuses.allow(worker, Excuse.REUSED_PORT, words)
 
     def excuse_state_wait(self, host):
         """Let the workers of a cut-off host give up on the state, if they felt isolated."""
