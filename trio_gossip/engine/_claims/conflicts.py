@@ -232,7 +232,8 @@ class Takeover:
         self._verdicts.put((name, claim.address), context.now, PENDING_MAX)
         if is_new and claim.life and claim.life == entry.member.life:
             # This may be one process with two addresses on its host. A push/pull gets the right
-            # address from the process itself.
+            # address from the process itself. That is tried once for each address, so a process
+            # that moves there a second time can be wrongly reported as a conflict.
             self._push_pull(pending.old, name)
             return
         context.counters.increment("takeover_refused")
