@@ -325,6 +325,8 @@ class GoneIsKnown(Checker):
         self._gone.append(_Gone(process, simulation.now, host, watchers, seconds))
 
     def changed(self, process: Process, name: str, before: TableEntry, after: TableEntry) -> None:
+        if before is None or not before.is_active:
+            return  # reaping a failed member is no second detection
         if self._gone and (after is None or not after.is_active):
             for gone in self._gone:
                 if gone.process.name == name:

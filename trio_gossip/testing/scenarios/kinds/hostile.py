@@ -163,7 +163,10 @@ def _false_nacks(stage: ScenarioStage, victim: Process, rng: random.Random) -> N
 def _request_of(packet: bytes) -> IndirectPing | None:
     if packet[:1] == b"\x98" or len(packet) < 4 or packet[3] != IndirectPing.code:
         return None
-    message = _CODEC.unpack_untrusted(packet)[0]
+    try:
+        message = _CODEC.unpack_untrusted(packet)[0]
+    except DecodeError:  # an encrypted packet can have that byte by chance
+        return None
     return message if isinstance(message, IndirectPing) else None
 
 
