@@ -71,6 +71,8 @@ class NativeSealing:
     def begin(self, name: str, entropy: random.Random, clock: Callable[[], float]) -> NativeSeal:
         """Create the encryption state of a new process, with the member's saved keys."""
         keys = self._saved.get(name, self._keys)
+        # Unlike a key file, this forgets the former primary keys. So a restarted member hands no
+        # keys to one that has missed a rotation, which the checker `keys-shared` may report.
         ring = Keyring(keys, grace=self._grace, clock=clock)
 
         def save() -> None:

@@ -434,6 +434,8 @@ class Quiescence(Settling):
             if type(output) is Complete:
                 self.disturbed()  # a command of the application, such as a join
                 return
+            # A lifeline whose back-off has outlasted the faults counts too, which on rare occasions
+            # gives a false report.
             if type(output) is OpenExchange:
                 self._dials[process] = self._dials.get(process, 0) + 1
         if self._unexpected_update:
