@@ -3,9 +3,13 @@
 from dataclasses import dataclass
 from pathlib import Path
 
+import pydantic
 import pytest
 
 from trio_gossip import Keyring, LocalProtocolError, SharedValue
+
+# With pydantic 2.11 the validator finds the wrong fields, and it names the items of a list too.
+INDICES = "0, 1: " if pydantic.VERSION.startswith("2.11.") else ""
 
 
 @dataclass
@@ -18,7 +22,7 @@ class Limit:
     [
         (int, "private", "expected int, not str"),
         (Limit, Limit("private"), "amps: expected int, not str"),
-        (list[int], ["private, input_type=private]", "private"], "expected int, not str"),
+        (list[int], ["private, input_type=private]", "private"], f"{INDICES}expected int, not str"),
     ],
 )
 async def test_a_wrong_type_is_named_without_its_value(world, kind, value, problem):
