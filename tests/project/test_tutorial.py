@@ -64,6 +64,8 @@ def test_step_1_shares_a_flag_that_outlasts_a_restart(terminal):
 def test_steps_2_and_3_add_a_chat_and_a_job(terminal):
     serve(terminal, 3)
     wait_for_output(terminal, "trio-gossip members", "3 of 3")
+    # The members find each other in the lifespan, and uvicorn only listens after that.
+    assert terminal.curl(GET) == (200, ['{"beta":null}'])
     check_chat(terminal.host)
     wait_for_output(terminal, "trio-gossip jobs", "1 scheduled")
     assert "succeeded" in terminal.start("trio-gossip jobs run report").read_all()
