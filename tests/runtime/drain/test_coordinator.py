@@ -7,7 +7,7 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from tests.runtime.rpc.hosts import CONFIG, LoneHost, begin
-from trio_gossip._runtime.drain import LAST_FLUSH_SHARE
+from trio_gossip._runtime.drain import EXEMPT_SECONDS, LAST_FLUSH_SHARE
 
 
 class Work:
@@ -65,6 +65,68 @@ async def test_a_member_that_rejoins_during_its_drain_does_not_leave(host, autoj
     await wait_all_tasks_blocked()
     assert acked == [0]
     assert not host.commands
+
+
+async def test_an_abandoned_leave_cuts_nothing_off_later(host, autojump_clock):
+    work = Work(host.draining)
+    await begin(host.nursery, host.draining.leave)
+    host.draining.resume()
+    await trio.sleep(2 * CONFIG.drain_timeout)
+    assert (work.is_cut, host.counters, host.commands) == (False, {}, [])
+    assert not host.draining.is_leaving
+
+
+@pytest.mark.parametrize("is_over", [False, True])
+async def test_each_leave_closes_the_intakes_and_each_rejoin_opens_them(
+    host, autojump_clock, is_over
+):
+    told = []
+    host.draining.add_intake("calls", lambda: 0 if is_over else 1, told.append)
+    for _ in range(2):
+        await begin(host.nursery, host.draining.leave)
+        host.draining.resume()
+    assert told == [True, False, True, False]
+
+
+async def test_a_drain_right_after_an_abandoned_leave_has_its_whole_time_and_sends_no_leave(
+    host, autojump_clock
+):
+    work = Work(host.draining)
+    acked = await begin(host.nursery, host.draining.leave)
+    await trio.sleep(0.9 * CONFIG.drain_timeout)
+
+    async def rejoin_and_drain():
+        host.draining.resume()
+        await host.draining.drain()  # it begins before the first drain's task has ended
+
+    drained = await begin(host.nursery, rejoin_and_drain)
+    await trio.sleep(0.9 * CONFIG.drain_timeout)
+    is_waiting = not drained
+    work.end()
+    await wait_all_tasks_blocked()
+    assert is_waiting
+    assert drained
+    assert acked == [0]
+    assert (work.is_cut, host.counters, host.commands) == (False, {}, [])
+
+
+async def test_a_job_whose_leave_was_abandoned_is_waited_for_again(host, autojump_clock):
+    Work(host.draining)
+    await begin(host.nursery, host.draining.leave, "job")
+    await trio.sleep(2 * EXEMPT_SECONDS)
+    assert host.draining.exempt_jobs == {"job"}
+    host.draining.resume()
+    assert not host.draining.exempt_jobs
+
+
+async def test_a_rejoin_does_not_call_a_final_drain_off(host, autojump_clock):
+    work = Work(host.draining)
+    acked = await begin(host.nursery, host.draining.leave)
+    host.draining.is_final = True
+    host.draining.resume()
+    work.end()
+    await wait_all_tasks_blocked()
+    assert acked == [1]
 
 
 async def test_a_drain_does_not_end_between_two_attempts_of_a_call(host, autojump_clock):
