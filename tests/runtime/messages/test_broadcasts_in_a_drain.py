@@ -107,3 +107,12 @@ async def test_a_posted_message_that_a_drain_overtakes_is_sent_once_and_without_
     run_posted()
     assert leaver.bench.messages(UserMessage) == [UserMessage("me", b"x")]
     assert not caplog.records
+
+
+async def test_messages_are_posted_again_after_an_abandoned_leave(autojump_clock):
+    leaver = Leaver()
+    posted = PostedMessages(leaver, leaver)
+    [set_closed] = leaver.listeners
+    for is_closed in (True, False):
+        set_closed(is_closed)
+        assert posted.send(lambda _call: None, "a", b"x") is not is_closed
