@@ -1,12 +1,12 @@
 """Separate hosts with addresses and firewalls, built from bridged network namespaces."""
 
-import shutil
 import subprocess
 from contextlib import contextmanager
 
 import pytest
 
-TOOLS = ("unshare", "nsenter", "ip")
+from tests.needs import need
+
 FIREWALL = (
     "table inet filter { chain input { type filter hook input priority 0; policy drop;"
     ' iifname "lo" accept; ct state established,related accept; meta l4proto icmp accept; }; }'
@@ -32,8 +32,7 @@ class Host:
         self.ip(f"address add {address}/24 dev eth0")
 
     def raise_firewall(self, rules=FIREWALL):
-        if shutil.which("nft") is None:
-            pytest.skip("needs nft")
+        need("nftables")
         run = subprocess.run([*self.prefix, "nft", rules], check=False, timeout=30)
         if run.returncode:
             pytest.skip("the kernel of this machine has no nftables")
@@ -49,8 +48,7 @@ def hosts(count, addresses=None):
     """Create hosts with one link each, optionally addressed by a pattern like
     ``"10.9.0.{}/24"``.
     """
-    if any(shutil.which(tool) is None for tool in TOOLS):
-        pytest.skip(f"needs {', '.join(TOOLS)}")
+    need("iproute2")
     made = []
     try:
         for _ in range(count + 1):

@@ -31,7 +31,9 @@ def compare(options, folder):
 
 @pytest.mark.slow
 @pytest.mark.sockets
-@pytest.mark.parametrize("side", ["lan", "rounds", "go"])
+@pytest.mark.parametrize(
+    "side", ["lan", "rounds", pytest.param("go", marks=pytest.mark.needs("memberlist"))]
+)
 def test_a_process_starts_and_its_broadcasts_count_at_most_once(side, tmp_path):
     _, samples = compare(f"start broadcasts --nodes 2 --profile {side}", tmp_path)
     assert samples["new process, until it has joined (ms)"][side]

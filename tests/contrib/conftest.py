@@ -1,7 +1,6 @@
 """Fixtures for the adapters. Their tests are synchronous, and run asyncio themselves."""
 
 import os
-import shutil
 import subprocess
 import sys
 from contextlib import ExitStack, closing
@@ -11,6 +10,7 @@ import pytest
 
 from tests.compatibility.mixed import lasting_port
 from tests.contrib.worker import Worker
+from tests.needs import need
 from trio_gossip import start_member
 
 
@@ -44,8 +44,7 @@ def start_worker():
 def redis_url(tmp_path):
     """Start a Redis on loopback that saves nothing."""
     pytest.importorskip("redis")
-    if shutil.which("redis-server") is None:
-        pytest.skip("needs redis-server")
+    need("Redis")
     port = str(lasting_port())
     command = ["redis-server", "--bind", "127.0.0.1", "--port", port, "--save", ""]
     with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE, text=True) as server:

@@ -6,7 +6,6 @@ import itertools
 import json
 import os
 import re
-import shutil
 import subprocess
 import urllib.request
 from collections.abc import AsyncGenerator, Callable
@@ -28,12 +27,8 @@ PATIENCE = 60
 SERF = Versions(user_min=2, user_max=5, user=4)
 PORT = 17946
 
-needs_serf = pytest.mark.skipif(shutil.which("serf") is None, reason="needs the package serf")
-needs_alertmanager = pytest.mark.skipif(
-    shutil.which("prometheus-alertmanager") is None
-    or not Path("/usr/share/prometheus/alertmanager/default.tmpl").exists(),
-    reason="needs the package prometheus-alertmanager, with its templates",
-)
+needs_serf = pytest.mark.needs("Serf")
+needs_alertmanager = pytest.mark.needs("Alertmanager")
 
 _COMPLAINT = re.compile(r"\[(WARN|ERR)|level=(warn|error)")
 _hosts = itertools.count(1)

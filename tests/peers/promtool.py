@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 import subprocess
 
 import pytest
@@ -15,9 +14,7 @@ from trio_gossip.metrics import ClusterCollector
 DASHBOARD = ROOT / "docs" / "grafana.json"
 RULES = ROOT / "docs" / "deploy" / "alerts.yaml"
 
-needs_prometheus = pytest.mark.skipif(
-    shutil.which("promtool") is None, reason="needs the package prometheus"
-)
+needs_prometheus = pytest.mark.needs("Prometheus")
 
 
 def scrape(cluster):

@@ -82,6 +82,7 @@ async def test_only_a_member_with_the_same_label_joins_a_labelled_alertmanager(t
     command = ["prometheus-alertmanager", "--help"]
     usage = await trio.run_process(command, capture_stdout=True, capture_stderr=True, check=False)
     if b"cluster.label" not in usage.stdout + usage.stderr:
+        # A release may skip this too, because neither Debian 12 nor conda-forge has that version.
         pytest.skip("needs Alertmanager 0.26 or later")
     async with alertmanager("a1", tmp_path, "--cluster.label=monitoring/main") as peer:
         start = partial(open_member, bind=f"{new_host()}:0", join=[peer.address], config=MEMBERLIST)

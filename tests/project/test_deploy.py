@@ -49,10 +49,6 @@ def text(name: str) -> str:
     return (FILES / name).read_text()
 
 
-def needs(tool: str) -> pytest.MarkDecorator:
-    return pytest.mark.skipif(shutil.which(tool) is None, reason=f"{tool} is not installed")
-
-
 def tool(*command: object, **more: object) -> str:
     """Run a program that must succeed, and return its output."""
     done = subprocess.run(list(map(str, command)), capture_output=True, text=True, **more)
@@ -461,7 +457,7 @@ async def test_the_health_check_ignores_the_http_proxy(socket_folder):
 
 
 @pytest.mark.long
-@needs("openssl")
+@pytest.mark.needs("OpenSSL")
 @pytest.mark.sockets
 async def test_agents_form_a_cluster_with_certificates_from_the_script(tmp_path):
     certificates(tmp_path, "a.example")
@@ -485,7 +481,7 @@ async def test_agents_form_a_cluster_with_certificates_from_the_script(tmp_path)
 
 
 @pytest.mark.long
-@needs("openssl")
+@pytest.mark.needs("OpenSSL")
 @pytest.mark.sockets
 def test_the_tls_example_prints_the_documented_output(tmp_path):
     certificates(tmp_path, "a.example", "b.example")
@@ -587,32 +583,13 @@ async def test_each_uvicorn_worker_joins_and_leaves_when_the_server_is_stopped(s
 
 
 @pytest.mark.long
-@needs("systemd-analyze")
+@pytest.mark.needs("systemd")
 def test_systemd_accepts_the_unit_file(tmp_path):
     unit = tmp_path / "trio-gossip.service"
     program = "/opt/trio-gossip/bin/trio-gossip"
     assert program in text(unit.name)
     unit.write_text(text(unit.name).replace(program, "/bin/true"))  # the program must exist
     tool("systemd-analyze", "verify", unit)
-
-
-@needs("promtool")
-def test_promtool_accepts_the_config_and_the_alert_rules():
-    tool("promtool", "check", "config", "--syntax-only", FILES / "prometheus.yaml")
-    tool("promtool", "check", "rules", FILES / "alerts.yaml")
-
-
-def has_compose() -> bool:
-    command = ["docker", "compose", "version"]
-    return (
-        bool(shutil.which("docker")) and not subprocess.run(command, capture_output=True).returncode
-    )
-
-
-@pytest.mark.skipif(not has_compose(), reason="docker compose is not installed")
-def test_docker_compose_accepts_the_compose_file():
-    variables = os.environ | {TOKEN: SECRET}
-    tool("docker", "compose", "-f", FILES / "compose.yaml", "config", "--quiet", env=variables)
 
 
 def test_shell_scripts_have_valid_syntax_and_are_executable():

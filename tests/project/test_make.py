@@ -94,9 +94,10 @@ def test_ci_says_why_it_cannot_be_a_stranger_and_runs_the_command_once(machine, 
 @needs_ci_scripts
 @pytest.mark.parametrize(("is_shallow", "value"), [("false", "1"), ("true", "")])
 def test_ci_requires_the_old_versions_unless_the_clone_is_shallow(machine, is_shallow, value):
-    # Without root and sudo, the script installs nothing.
     machine.stub("id", "echo 1000")
+    # Without these two, the script installs nothing.
     machine.stub("sudo", "exit 1")
+    machine.stub("apt-get", "exit 1")
     machine.stub("git", f"echo {is_shallow}")
     machine.stub("make", f'echo "$*: ${REQUIRE_VARIABLE}"')
     output = machine.run(ROOT / ".ci/run").stdout.splitlines()

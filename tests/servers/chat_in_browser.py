@@ -9,7 +9,8 @@ from itertools import count
 from pathlib import Path
 
 from tests.project.files import ROOT
-from tests.testing.page.browser import Browser, find_browser
+from tests.system_programs import find_browser
+from tests.testing.page.browser import Browser
 from trio_gossip import start_member
 
 MARKUP = "<img src=x onerror=alert(1)>"

@@ -6,13 +6,12 @@ import sys
 import pytest
 
 from tests.cli.processes import AS_PROCESS_1, environment, needs_containers
-from tests.testing.page.browser import find_browser
 
 
 @pytest.mark.long
 @pytest.mark.sockets
 @needs_containers
-@pytest.mark.skipif(find_browser() is None, reason="needs Chromium")
+@pytest.mark.needs("Chromium")
 def test_the_chat_works_in_a_browser_while_workers_are_killed(tmp_path):
     for module in ("fastapi", "uvicorn", "websockets"):
         pytest.importorskip(module, reason="needs the dependency group 'servers'")

@@ -11,15 +11,19 @@ from pathlib import Path
 
 import pytest
 
+from tests.needs import need
+from tests.system_programs import find_pg_ctl
+
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
 
 
 @pytest.fixture
 def postgresql():
     """Start a server, and yield the folder of its socket."""
-    control = next(Path("/usr/lib/postgresql").glob("*/bin/pg_ctl"), None)
-    if not (control and find_spec("django") and find_spec("psycopg_pool")):
-        pytest.skip("needs PostgreSQL, Django and psycopg[pool]")
+    need("PostgreSQL")
+    if not (find_spec("django") and find_spec("psycopg_pool")):
+        pytest.skip("needs Django and psycopg[pool]")
+    control = find_pg_ctl()
     # Another user must be able to reach the folder, and a socket's path must be short.
     with tempfile.TemporaryDirectory(dir="/tmp") as folder:
         run = partial(subprocess.run, cwd=folder, check=True, timeout=90)

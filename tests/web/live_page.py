@@ -5,7 +5,9 @@ import time
 
 import pytest
 
-from tests.testing.page.browser import Browser, find_browser
+from tests.needs import need
+from tests.system_programs import find_browser
+from tests.testing.page.browser import Browser
 
 PROGRAM = find_browser()
 TOKEN = "a secret of some length"
@@ -40,8 +42,7 @@ async def ask(app, path, *, headers=HERE):
 
 @pytest.fixture
 def browser(tmp_path):
-    if PROGRAM is None:
-        pytest.skip("no browser: chromium or google-chrome must be in PATH")
+    need("Chromium")
     started = Browser(PROGRAM, tmp_path)
     yield started
     started.close()

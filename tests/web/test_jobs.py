@@ -98,7 +98,7 @@ async def test_a_member_without_jobs_reports_the_jobs_of_other_members(gossip_ne
 
 @pytest.mark.long
 @pytest.mark.sockets
-@pytest.mark.skipif(PROGRAM is None, reason="no browser: chromium or google-chrome must be in PATH")
+@pytest.mark.needs("Chromium")
 async def test_the_page_follows_jobs_and_shows_their_keys_and_errors_as_text(
     gossip_network, tmp_path, monkeypatch
 ):

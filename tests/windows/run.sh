@@ -3,7 +3,7 @@
 #
 # Usage: run.sh PYTHON FOLDER [PYTEST OPTION...]
 # PYTHON runs pytest and the members on Linux. FOLDER keeps Windows Python between runs. If a program
-# is missing or a download fails, this says so and exits with 0.
+# is missing or a download fails, this says so and exits with 0, or with 1 if REQUIRE_PROGRAMS is set.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -15,6 +15,7 @@ packages=$windows/Lib/site-packages
 
 skip() {
     echo "make windows is skipped: $1"
+    [ -z "${REQUIRE_PROGRAMS:-}" ] || exit 1
     exit 0
 }
 

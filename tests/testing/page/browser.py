@@ -7,7 +7,6 @@ import fcntl
 import json
 import os
 import select
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -15,7 +14,6 @@ from typing import Any
 
 from tests.socket_folders import SHORT_TMPDIR
 
-NAMES = ("chromium", "chromium-browser", "google-chrome", "google-chrome-stable")
 PATIENCE = 60
 """Seconds to wait for the browser before a test fails. No result depends on this value."""
 
@@ -31,11 +29,6 @@ OPTIONS = (
     *("--no-sandbox", "--disable-dev-shm-usage", "--disable-background-networking"),
     *("--disable-extensions", "--disable-sync", "--mute-audio", "--window-size=1280,800"),
 )
-
-
-def find_browser() -> str | None:
-    """Return the path of a browser, or ``None`` if none is installed."""
-    return next((path for path in map(shutil.which, NAMES) if path), None)
 
 
 class PageError(Exception):

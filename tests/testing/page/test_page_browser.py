@@ -6,17 +6,13 @@ import re
 
 import pytest
 
-from tests.testing.page.browser import Browser, find_browser
+from tests.system_programs import find_browser
+from tests.testing.page.browser import Browser
 from tests.testing.page.page_traces import HOSTILE, by_hand, event
 from trio_gossip.testing.page import make_page
 
 PROGRAM = find_browser()
-pytestmark = [
-    pytest.mark.long,
-    pytest.mark.skipif(
-        PROGRAM is None, reason="no browser: chromium or google-chrome must be in PATH"
-    ),
-]
+pytestmark = [pytest.mark.long, pytest.mark.needs("Chromium")]
 
 
 @pytest.fixture(scope="module")
