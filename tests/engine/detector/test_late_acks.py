@@ -241,9 +241,9 @@ def count(world, kind):
 
 
 @pytest.mark.long
-@pytest.mark.history(3, first=1)
-def test_distant_member_is_soon_suspected_no_more(gossip_seed):
-    seconds = (1.1, 0.3, 0.6)[gossip_seed % 3]
+@pytest.mark.history(1, first=1)
+@pytest.mark.parametrize("seconds", [0.3, 0.6, 1.1])
+def test_distant_member_is_soon_suspected_no_more(gossip_seed, seconds):
     world = near_cluster(gossip_seed)
     delay_packets_of_x(world, seconds)
     world.run(30.0)
@@ -253,9 +253,9 @@ def test_distant_member_is_soon_suspected_no_more(gossip_seed):
 
 
 @pytest.mark.long
-@pytest.mark.history(3)
-def test_member_whose_buffer_fills_is_not_failed_until_it_vanishes(gossip_seed):
-    names = ("ax", "abx", "abcdefgx")[gossip_seed % 3]
+@pytest.mark.history(1)
+@pytest.mark.parametrize("names", ["ax", "abx", "abcdefgx"])
+def test_member_whose_buffer_fills_is_not_failed_until_it_vanishes(gossip_seed, names):
     world = near_cluster(gossip_seed, names)
     for tenths in range(1, 31):
         delay_packets_of_x(world, tenths / 10)

@@ -193,4 +193,5 @@ def test_replicas_converge_and_lose_no_settled_write(gossip_seed, settings):
         site.settings.update(settings)
         await History(site).run()
 
-    play(scene, AsyncioNetwork if gossip_seed % 3 == 2 else GossipNetwork, gossip_seed)
+    # CI plays only the seeds 0 and 1, which must reach both loops.
+    play(scene, AsyncioNetwork if gossip_seed % 3 == 1 else GossipNetwork, gossip_seed)

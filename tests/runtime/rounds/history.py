@@ -40,6 +40,8 @@ class History:
         self.deafness = seed % 2
         self.ledger = Ledger({"m1", "m2"} if self.rng.random() < 0.2 else set())
         self.running, self.disturbed, self.users = {}, set(), count()
+        # A fault that is drawn has no effect on a member that is already disturbed.
+        self.played = set()
 
     def play(self):
         receive = service.Hints._handle
@@ -149,8 +151,9 @@ class History:
 
     # -- faults ---------------------------------------------------------------------------
 
-    def _fault(self, concerns=lambda *_: False):
+    def _fault(self, kind, concerns=lambda *_: False):
         """Return a block during which a fault concerns some pairs of members, and all hints."""
+        self.played.add(kind)
         self.ledger.faults.append(fault := Fault(concerns))
         block = ExitStack()
         block.callback(lambda: setattr(fault, "ended", trio.current_time()))
@@ -160,7 +163,9 @@ class History:
         if name in self.disturbed:
             return
         self.disturbed.add(name)
-        with self._fault(lambda *pair: is_crash and name in pair):
+        with self._fault(
+            "crash" if is_crash else "deploy", lambda *pair: is_crash and name in pair
+        ):
             self.running.pop(name).ended = trio.current_time()
             if not is_crash:
                 await self.network.cluster_of(name).leave()
@@ -181,40 +186,44 @@ class History:
     async def flood(self):
         """Publish so much on other topics that one member's log turns over in half a round."""
         name = self.rng.choice(NAMES)
-        with self._fault():
+        with self._fault("flood"):
             for _ in range(16):
                 if name in self.running:
                     self.running[name].cluster.publish("noise", bytes(LOG_BYTES // 8))
                 await trio.sleep(0.5)
 
     async def lose_hints(self):
-        with self._fault():
+        with self._fault("lose_hints"):
             self.deafness += 1
             await trio.sleep(self.rng.uniform(0.5, 10))
             self.deafness -= 1
 
-    async def _impair(self, name, inject, concerns):
+    async def _impair(self, kind, name, inject, concerns):
         if name not in self.disturbed:
             self.disturbed.add(name)
-            with self._fault(concerns), inject():
+            with self._fault(kind, concerns), inject():
                 await trio.sleep(self.rng.choice([0.5, 3, 8, 25]))
             self.disturbed.remove(name)
 
     async def pause(self):
         name = self.rng.choice(NAMES)
-        await self._impair(name, lambda: self.network.pause(name), lambda *pair: name in pair)
+        await self._impair(
+            "pause", name, lambda: self.network.pause(name), lambda *pair: name in pair
+        )
 
     async def cut(self):
         ends = self.rng.sample(NAMES, 2)
         await self._impair(
-            ends[0], lambda: self.network.cut(*ends), lambda *pair: {*pair} == {*ends}
+            "cut", ends[0], lambda: self.network.cut(*ends), lambda *pair: {*pair} == {*ends}
         )
 
     async def partition(self):
         """Split the cluster. When it heals each side accuses the other, which concerns all."""
         side = self.rng.sample(NAMES, self.rng.randint(1, 3))
         rest = [name for name in NAMES if name not in side]
-        await self._impair(side[0], lambda: self.network.partition(side, rest), lambda *_: True)
+        await self._impair(
+            "partition", side[0], lambda: self.network.partition(side, rest), lambda *_: True
+        )
 
 
 def main(count, first=0):

@@ -15,6 +15,7 @@ from tests.compatibility.mixed import PATIENCE
 from tests.compatibility.versions import importing_from, unpack
 from tests.project.files import ROOT
 from tests.spans import record_spans
+from tests.tiers import first_quick
 from trio_gossip import (
     AnswerError,
     CallTimeoutError,
@@ -60,10 +61,12 @@ async def read(items):
     return total, None
 
 
-@pytest.mark.history(6, quick=1)
+@pytest.mark.history(1)
+@pytest.mark.parametrize("before", first_quick(1, [0, 1, 2]))
 @pytest.mark.parametrize("method", ["any", "wait", "owner"])
-async def test_a_stream_is_retried_only_before_its_first_item(gossip_network, gossip_seed, method):
-    before = gossip_seed % 3
+async def test_a_stream_is_retried_only_before_its_first_item(
+    gossip_network, gossip_seed, method, before
+):
     async with gossip_network.clusters("a", "b", "c") as (a, *workers):
         runs = {each: serve(each, 3, pause=1) for each in workers}
         await gossip_network.run_for(3)
