@@ -3,12 +3,15 @@
 import json
 import os
 import signal
+import socket
 import subprocess
 import sys
+import time
 from itertools import count
 from pathlib import Path
 
 from tests.project.files import ROOT
+from tests.project.terminal import PATIENCE, PATIENT_UVICORN
 from tests.system_programs import find_browser
 from tests.testing.page.browser import Browser
 from trio_gossip import start_member
@@ -82,17 +85,36 @@ def use_chat(browser, cluster, screenshot):
     assert browser.problems == []
 
 
+def wait_listening(server):
+    """Wait until all three workers have started, and the port accepts connections."""
+    started = count(1)
+    for line in server.stderr:
+        if "startup complete" in line and next(started) == 3:
+            break
+    # A worker logs that line before it listens.
+    deadline = time.monotonic() + PATIENCE
+    while True:
+        try:
+            socket.create_connection(("127.0.0.1", 8000), PATIENCE).close()
+        except ConnectionRefusedError:
+            assert time.monotonic() < deadline, "the server does not listen"
+            time.sleep(0.05)
+        else:
+            return
+
+
 def main(folder):
     command = [sys.executable, "-m", "uvicorn", "chat:app", "--workers", "3"]
     with subprocess.Popen(
-        command, cwd=ROOT / "docs/examples/chat", stderr=subprocess.PIPE, text=True
+        command,
+        cwd=ROOT / "docs/examples/chat",
+        env=os.environ | PATIENT_UVICORN,
+        stderr=subprocess.PIPE,
+        text=True,
     ) as server:
         browser = Browser(find_browser(), folder / "profile")
         try:
-            started = count(1)
-            for line in server.stderr:
-                if "startup complete" in line and next(started) == 3:
-                    break
+            wait_listening(server)
             with start_member("observer", "127.0.0.1", cluster="chat") as cluster:
                 use_chat(browser, cluster.within(60), folder / "chat.png")
         finally:

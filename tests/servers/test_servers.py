@@ -18,6 +18,7 @@ from urllib.request import urlopen
 
 import pytest
 
+from tests.project.terminal import PATIENT_UVICORN
 from tests.tiers import only_in_ci
 from trio_gossip import GossipError, MemberFailed, MemberLeft, start_member
 
@@ -77,6 +78,7 @@ class Server:
         self.departures = {}
         self.port = _find_port()
         self.environment = os.environ | {
+            **PATIENT_UVICORN,
             "SEED": str(watcher.local.address),
             "PYTHONPATH": os.pathsep.join([str(folder), *sys.path]),
             "DJANGO_SETTINGS_MODULE": "site_of_django",
