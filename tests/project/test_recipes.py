@@ -114,6 +114,18 @@ async def test_a_login_goes_on_if_every_peer_is_late(gossip_network):
 
 
 @pytest.mark.long
+async def test_a_login_raises_once_no_peer_responds_and_works_when_one_does(gossip_network):
+    async with gossip_network.clusters("a", "b", "c") as (a, b, _):
+        with gossip_network.pause("c"):
+            with gossip_network.pause("b"):
+                await gossip_network.run_for(3)
+                with pytest.raises(PeerUnreachableError, match="cut off"):
+                    await recipes.log_in(a, "ann")
+            await gossip_network.run_for(1)
+            assert recipes.get_user(b, await recipes.log_in(a, "ann")) == "ann"
+
+
+@pytest.mark.long
 @TAKING_BACK
 async def test_late_members_are_logged_and_are_an_error_only_if_all_peers_are(
     gossip_network, caplog, take_back
