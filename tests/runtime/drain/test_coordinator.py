@@ -122,7 +122,7 @@ async def test_a_job_whose_leave_was_abandoned_is_waited_for_again(host, autojum
 async def test_a_rejoin_does_not_call_a_final_drain_off(host, autojump_clock):
     work = Work(host.draining)
     acked = await begin(host.nursery, host.draining.leave)
-    host.draining.is_final = True
+    host.draining.make_final()
     host.draining.resume()
     work.end()
     await wait_all_tasks_blocked()
@@ -171,3 +171,24 @@ async def test_work_that_the_interrupt_has_cancelled_is_reported_as_cut_off(
     work.end()
     await host.draining.drain()
     assert "cut off unfinished work (calls: 1)" in caplog.text
+
+
+async def test_a_second_leave_waits_for_the_running_drain_and_keeps_its_deadline(
+    host, autojump_clock
+):
+    Work(host.draining)
+    first = await begin(host.nursery, host.draining.leave)
+    await trio.sleep(0.9 * CONFIG.drain_timeout)
+    second = await begin(host.nursery, host.draining.leave)
+    assert not host.commands
+    await trio.sleep(0.2 * CONFIG.drain_timeout)
+    assert (first, second, host.counters["drain_cut"]) == ([1], [1], 1)
+
+
+async def test_a_rejoin_does_not_undo_a_cut_that_came_before_the_drain(host, autojump_clock):
+    Work(host.draining)
+    host.draining.cut_short(outputs=False)
+    for _ in range(2):
+        assert await begin(host.nursery, host.draining.drain)
+        host.draining.resume()
+    assert host.counters["drain_cut"] == 2
