@@ -4,9 +4,13 @@ import re
 
 import pytest
 
+from trio_gossip._runtime import drain
 from trio_gossip.engine._detector import probe_round, suspicion, tracker
+from trio_gossip.services._finding import first_join
 
 MACHINES = {
+    drain: [*drain.DrainState],
+    first_join: [*first_join.StartStage],
     probe_round: [*probe_round.RoundStep, *probe_round.RoundOutcome],
     tracker: [*suspicion.SuspicionStage],
 }
