@@ -347,7 +347,12 @@ async def metrics_with_a_failed_member():
         await other.aclose()
         await a.wait_member("b", state="failed")
         registry.register(ClusterCollector(a))
-        for event in ("loop_unresponsive", "replica_exchange_failed", "state_returned"):
+        for event in (
+            "loop_unresponsive",
+            "replica_exchange_failed",
+            "state_returned",
+            "job_ran_twice",
+        ):
             a._driver.engine.bump(event)  # an event has no series until it first occurs
         found = exposed(generate_latest(registry).decode())
         names = f"{PREFIX}gone_timestamp_seconds", f"{PREFIX}events_total"

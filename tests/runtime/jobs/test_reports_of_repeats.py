@@ -1,0 +1,138 @@
+"""The warnings of jobs that have had two runners, will start again, or wait for a silent member."""
+
+import re
+from contextlib import suppress
+from unittest.mock import Mock
+
+import pytest
+import trio
+
+from trio_gossip import ClusterStoppedError
+from trio_gossip._runtime.jobs.reports import REPEATS_NAMED_MAX, REPEATS_SECONDS, Reports
+from trio_gossip.services._jobs.repeats import Repeat
+
+CUT_OFF = "this member leaves before the once-only job 'migration' has succeeded"
+
+
+def repeats(*members):
+    return sum(member.statistics().engine.counters.get("job_ran_twice", 0) for member in members)
+
+
+async def migrate(member, function, *args):
+    with suppress(ClusterStoppedError):
+        await member.run_once("migration", function, *args)
+
+
+async def test_strangers_that_have_both_migrated_say_so_when_they_meet(gossip_network, caplog):
+    async with gossip_network.cluster("a") as a, gossip_network.cluster("b") as b:
+        for member in (a, b):
+            await member.run_once("migration", trio.sleep, 1)
+        assert repeats(a, b) == 0
+        await a.join(["b:7946"])
+        await trio.sleep(2)
+        assert repeats(a, b) > 0
+    assert "the job 'migration' has succeeded twice; check its effects" in caplog.text
+
+
+async def test_a_singleton_is_reported_when_its_two_runners_meet(gossip_network, caplog):
+    async with gossip_network.cluster("a") as a, gossip_network.cluster("b") as b:
+        for member in (a, b):
+            member.add_singleton("poller", trio.sleep_forever)
+        await trio.sleep(6)
+        await a.join(["b:7946"])
+        await trio.sleep(2)
+    assert "the job 'poller' has had two runners; check its effects" in caplog.text
+
+
+@pytest.mark.long
+async def test_a_doubled_period_is_reported_if_the_latency_varies(gossip_network, caplog):
+    """The testing guide advises this, because exact clocks give both sides the same record."""
+    gossip_network.slow((0.001, 0.002))
+    async with gossip_network.clusters(*"abcd") as members:
+        for member in members:
+            member.add_every("report", 5, trio.sleep, 1)
+        await trio.sleep(7)
+        assert repeats(*members) == 0
+        with gossip_network.partition(["a", "b"], ["c", "d"]):
+            await trio.sleep(30)
+        await trio.sleep(20)
+    assert re.search("the job 'report' (has run twice for 20|has had two runners)", caplog.text)
+
+
+async def test_only_once_only_jobs_are_all_named(autojump_clock):
+    host = Mock()
+    reports = Reports(host, Mock())
+
+    def count_lines(prefix, *, is_once):
+        host.reset_mock()
+        for number in range(20):
+            reports.ran_twice(f"{prefix}-{number}", Repeat.TWO_RUNNERS, 0, is_once=is_once)
+        assert host.bump.call_count == 20
+        return len({call.args[0].topic for call in host.remark.call_args_list})
+
+    assert count_lines("tenant", is_once=False) == REPEATS_NAMED_MAX + 1 <= 10
+    assert count_lines("migration", is_once=True) == 20
+    assert count_lines("other", is_once=False) == 1
+    await trio.sleep(REPEATS_SECONDS)
+    assert count_lines("other", is_once=False) == REPEATS_NAMED_MAX + 1
+
+
+@pytest.mark.parametrize(
+    ("work", "lines"), [("ends in time", 0), ("is cancelled", 1), ("raises", 1), ("goes on", 1)]
+)
+async def test_a_leave_names_the_once_only_run_that_it_cuts_off(
+    gossip_network, nursery, caplog, work, lines
+):
+    begun = trio.Event()
+
+    async def function():
+        begun.set()
+        with trio.CancelScope(shield=work == "goes on"):
+            await trio.sleep(0.5 if work in ("ends in time", "raises") else 3)
+        if work == "raises":
+            raise KeyError
+
+    async with gossip_network.clusters("a", drain_timeout=1) as (a,):
+        nursery.start_soon(migrate, a, function)
+        await begun.wait()
+        await a.leave()
+        assert caplog.text.count(CUT_OFF) == lines
+        await trio.sleep(3)
+    assert caplog.text.count(CUT_OFF) == lines
+
+
+async def test_a_leave_names_no_other_kind_of_job_and_no_cancelled_call(gossip_network, caplog):
+    async with gossip_network.clusters("a", drain_timeout=1) as (a,):
+        a.add_singleton("poller", trio.sleep_forever)
+        a.add_every("report", 1, trio.sleep_forever)
+        with trio.move_on_after(8):
+            await a.run_once("migration", trio.sleep_forever)
+        await a.leave()
+    assert "this member leaves before" not in caplog.text
+
+
+@pytest.mark.long
+async def test_a_job_behind_a_link_that_stays_cut_names_the_member(gossip_network, caplog):
+    async with gossip_network.clusters(*"abc") as (a, _, _):
+        gossip_network.partition("a", "b")
+        with gossip_network.partition("a", "c"):
+            await trio.sleep(15)
+        await trio.sleep(10)
+        a.add_singleton("report", trio.sleep_forever)
+        await trio.sleep(a.config.job_patience)
+        assert "cannot run" not in caplog.text
+        await trio.sleep(10)
+    assert "this member cannot run 'report': waiting for b to respond" in caplog.text
+
+
+@pytest.mark.long
+async def test_an_isolated_member_blames_no_single_peer(gossip_network, nursery, caplog):
+    async with gossip_network.clusters(*"abc") as members:
+        for member in members:
+            nursery.start_soon(migrate, member, trio.sleep, 50)
+        await trio.sleep(8)
+        (status,) = members[0].jobs()
+        with gossip_network.isolate(min({*"abc"} - set(status.runners))):
+            await trio.sleep(40)
+        nursery.cancel_scope.cancel()
+    assert "cannot run" not in caplog.text
