@@ -54,7 +54,7 @@ def test_only_the_latest_accusers_are_remembered():
 
 
 def accused_bench():
-    bench = Bench(push_pull_interval=1e6, **UNPROBED)
+    bench = Bench(push_pull_interval=1e6, reap_time=120, **UNPROBED)
     bench.know("a", "b")
     bench.answer("a", "b")
     return bench
