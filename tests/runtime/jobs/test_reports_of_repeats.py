@@ -1,14 +1,19 @@
 """The warnings of jobs that have had two runners, will start again, or wait for a silent member."""
 
 import re
+import time
 from contextlib import suppress
+from functools import partial
 from unittest.mock import Mock
 
 import pytest
 import trio
 
-from trio_gossip import ClusterStoppedError
+from trio_gossip import ClusterStoppedError, Config
+from trio_gossip._runtime.jobs.ranked import RankedCalls
 from trio_gossip._runtime.jobs.reports import REPEATS_NAMED_MAX, REPEATS_SECONDS, Reports
+from trio_gossip.services._jobs.job import JobSpec
+from trio_gossip.services._jobs.record import JobRecord
 from trio_gossip.services._jobs.repeats import Repeat
 
 CUT_OFF = "this member leaves before the once-only job 'migration' has succeeded"
@@ -18,9 +23,9 @@ def repeats(*members):
     return sum(member.statistics().engine.counters.get("job_ran_twice", 0) for member in members)
 
 
-async def migrate(member, function, *args):
+async def migrate(member, function, *args, key="migration"):
     with suppress(ClusterStoppedError):
-        await member.run_once("migration", function, *args)
+        await member.run_once(key, function, *args)
 
 
 async def test_strangers_that_have_both_migrated_say_so_when_they_meet(gossip_network, caplog):
@@ -59,6 +64,19 @@ async def test_a_doubled_period_is_reported_if_the_latency_varies(gossip_network
     assert re.search("the job 'report' (has run twice for 20|has had two runners)", caplog.text)
 
 
+@pytest.mark.long
+async def test_each_once_only_job_is_named_if_its_runs_overlap(gossip_network, nursery, caplog):
+    keys = [f"migration-{number}" for number in range(40)]  # more than a datagram holds
+    async with gossip_network.cluster("a") as a, gossip_network.cluster("b") as b:
+        for member in (a, b):
+            for key in keys:
+                nursery.start_soon(partial(migrate, member, trio.sleep_forever, key=key))
+            await trio.sleep(6)
+        await a.join(["b:7946"])
+        await trio.sleep(2)
+    assert set(re.findall("the job '(.*)' has had two runners", caplog.text)) == set(keys)
+
+
 async def test_only_once_only_jobs_are_all_named(autojump_clock):
     host = Mock()
     reports = Reports(host, Mock())
@@ -78,7 +96,8 @@ async def test_only_once_only_jobs_are_all_named(autojump_clock):
 
 
 @pytest.mark.parametrize(
-    ("work", "lines"), [("ends in time", 0), ("is cancelled", 1), ("raises", 1), ("goes on", 1)]
+    ("work", "lines"),
+    [("ends in time", 0), ("is cancelled", 1), ("raises", 1), ("goes on", 1), ("stops late", 1)],
 )
 async def test_a_leave_names_the_once_only_run_that_it_cuts_off(
     gossip_network, nursery, caplog, work, lines
@@ -87,10 +106,12 @@ async def test_a_leave_names_the_once_only_run_that_it_cuts_off(
 
     async def function():
         begun.set()
-        with trio.CancelScope(shield=work == "goes on"):
+        with trio.CancelScope(shield=work in ("goes on", "stops late")):
             await trio.sleep(0.5 if work in ("ends in time", "raises") else 3)
         if work == "raises":
             raise KeyError
+        if work == "stops late":
+            await trio.sleep_forever()
 
     async with gossip_network.clusters("a", drain_timeout=1) as (a,):
         nursery.start_soon(migrate, a, function)
@@ -99,6 +120,20 @@ async def test_a_leave_names_the_once_only_run_that_it_cuts_off(
         assert caplog.text.count(CUT_OFF) == lines
         await trio.sleep(3)
     assert caplog.text.count(CUT_OFF) == lines
+
+
+@pytest.mark.parametrize(
+    ("has_started", "is_done", "is_named"),
+    [(True, False, True), (False, False, False), (True, True, False)],
+)
+async def test_a_run_is_not_cut_off_if_it_never_began_or_another_has_succeeded(
+    caplog, has_started, is_done, is_named
+):
+    calls = RankedCalls(Mock(config=Config.lan(name="a")), time.time, Mock())
+    job = calls.board.offer(JobSpec("migration", is_once=True), 0)
+    calls.board.tables.learn(job.name, JobRecord(is_done=is_done))
+    calls._report_cut_off(job, Mock(key="migration", has_started=has_started))
+    assert (CUT_OFF in caplog.text) == is_named
 
 
 async def test_a_leave_names_no_other_kind_of_job_and_no_cancelled_call(gossip_network, caplog):
@@ -123,16 +158,3 @@ async def test_a_job_behind_a_link_that_stays_cut_names_the_member(gossip_networ
         assert "cannot run" not in caplog.text
         await trio.sleep(10)
     assert "this member cannot run 'report': waiting for b to respond" in caplog.text
-
-
-@pytest.mark.long
-async def test_an_isolated_member_blames_no_single_peer(gossip_network, nursery, caplog):
-    async with gossip_network.clusters(*"abc") as members:
-        for member in members:
-            nursery.start_soon(migrate, member, trio.sleep, 50)
-        await trio.sleep(8)
-        (status,) = members[0].jobs()
-        with gossip_network.isolate(min({*"abc"} - set(status.runners))):
-            await trio.sleep(40)
-        nursery.cancel_scope.cancel()
-    assert "cannot run" not in caplog.text

@@ -19,8 +19,8 @@ class Watched:
         self.boards = boards
         self.board = boards.boards[name]
         self.reports = []
-        holdups = Holdups(self.board, PATIENCE, lambda *report: self.reports.append(report))
-        self.board.on_decided = holdups.check
+        self.holdups = Holdups(self.board, PATIENCE, lambda *report: self.reports.append(report))
+        self.board.on_decided = self.holdups.check
 
     def wait(self, seconds, silent=None):
         """Let the board decide every second, while at most one peer owes it a response."""
@@ -67,6 +67,33 @@ def test_a_wait_begins_anew_when_any_member_has_started_the_job():
     a.board.tables.learn(ONCE.name, JobRecord(token=1))
     a.wait(PATIENCE, silent="b")
     assert a.reports == []
+
+
+def test_a_member_that_has_become_unready_waits_for_nobody():
+    a = claimant()
+    a.board.set_readiness(is_ready=False)
+    a.wait(2 * PATIENCE, silent="b")
+    assert a.reports == []
+
+
+def test_a_job_without_a_call_is_forgotten():
+    a = claimant()
+    a.wait(2, silent="b")
+    a.boards.duties["a"].close()
+    a.wait(2, silent="b")
+    assert not a.holdups._waits
+
+
+def test_a_claim_names_the_member_that_knows_of_an_unknown_rival():
+    boards = Boards("a", "b", "c")
+    boards.show("a", "ac")
+    boards.show("b", "bc")
+    boards.offer(ONCE, "a", "b", kind=OnceDuty)
+    boards.exchange()
+    waiting = next(name for name, board in boards.boards.items() if board.contested)
+    member = Watched(boards, waiting)
+    member.wait(PATIENCE + 1)
+    assert member.reports == [(["job"], "a member that c lists and this one does not")]
 
 
 def test_a_runner_is_held_up_only_while_its_record_lacks_an_acknowledgement():
