@@ -6,6 +6,7 @@ the seeds. Each line of output is ``[event, value]``. A line of input ends only 
 
 import inspect
 import json
+import logging
 import random
 import sys
 from dataclasses import dataclass
@@ -38,7 +39,17 @@ BURST_CALLS = 12
 
 
 def report(event, value=None):
-    print(json.dumps([event, value]), flush=True)
+    # One write, because a warning can come from another thread.
+    sys.stdout.write(json.dumps([event, value]) + "\n")
+    sys.stdout.flush()
+
+
+class WarningReporter(logging.StreamHandler):
+    """Reports each warning, and still shows it on standard error."""
+
+    def emit(self, record):
+        report("warning", record.getMessage())
+        super().emit(record)
 
 
 async def double(number):
@@ -62,6 +73,11 @@ async def migrate():
 
 async def tick():
     report("period", current_job().period)
+
+
+async def lead():
+    report("leading")
+    await trio.sleep_forever()
 
 
 async def listen(messages):
@@ -163,6 +179,7 @@ async def main(name, store, address, quorum, *seeds):
             await replicate_names(cluster, name)
         await cluster.run_once("migrate", migrate)
         cluster.add_cron("tick", "* * * * * *", tick)
+        cluster.add_singleton("lead", lead)
         stop = trio.Event()
         with cluster.subscribe("rounds") as messages:
             async with trio.open_nursery() as listening:
@@ -181,4 +198,5 @@ async def main(name, store, address, quorum, *seeds):
 
 
 if __name__ == "__main__":
+    logging.getLogger("trio_gossip").addHandler(WarningReporter())
     trio.run(main, *sys.argv[1:])
