@@ -1,0 +1,98 @@
+"""The table of what can be lost or repeated names only reports that the code has."""
+
+import ast
+import re
+from functools import cache
+
+import pytest
+
+import trio_gossip
+from tests.project.files import ROOT
+from tests.project.pages import DOCS, load
+
+pytestmark = pytest.mark.long
+
+bounds = load("_ext", "bounds")
+
+ALERTS = re.findall(r"alert: (\w+)", (DOCS / "deploy/alerts.yaml").read_text("utf-8"))
+TROUBLES = re.findall(r'``"(.+?)"``', trio_gossip.Cluster.trouble.__doc__)
+
+
+def read_rows():
+    """Return the three cells of each row, without the header and the titles of the groups."""
+    page = (DOCS / "start/concepts.md").read_text("utf-8")
+    _, section = page.split("## What can be lost or repeated")
+    table = re.search(r"(?m)^\|---.*\n((?:\|.*\n)+)", section)[1]
+    rows = [[cell.strip() for cell in line.split("|")[1:-1]] for line in table.splitlines()]
+    return [row for row in rows if not row[0].startswith("**")]
+
+
+@cache
+def member_texts():
+    """Return the strings in a member's code, without docstrings.
+
+    Many warnings are put together far from the call that logs them, so all strings count.
+    """
+    package = ROOT / "trio_gossip"
+    texts = []
+    for path in package.rglob("[!.]*.py"):
+        if path.relative_to(package).parts[0] in ("cli", "testing", "web"):
+            continue
+        nodes = list(ast.walk(ast.parse(path.read_text("utf-8"))))
+        docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
+        constants = [node for node in nodes if isinstance(node, ast.Constant)]
+        texts += [str(node.value) for node in constants if node not in docstrings]
+    return "\n".join(texts)
+
+
+def is_known_sign(prefix, name):
+    """Return whether the code has a name of the last column. The text before it gives its kind."""
+    if prefix == "[":
+        return name in bounds.counters()
+    if prefix == "trouble ":
+        return name in TROUBLES
+    if name.startswith("Gossip"):
+        return name in ALERTS
+    if name.startswith("statistics()."):
+        return hasattr(trio_gossip.ClusterStatistics, name.removeprefix("statistics()."))
+    return name in trio_gossip.__all__
+
+
+def unknown_names(warnings, signs):
+    """Return the code spans of a row's last two cells that the code does not have."""
+    quoted = re.findall(r"`(.+?)`", warnings)
+    named = re.findall(r"(\[|trouble |)`(.+?)`", signs)
+    unknown = [text for text in quoted if text not in member_texts()]
+    return unknown + [name for prefix, name in named if not is_known_sign(prefix, name)]
+
+
+def test_the_code_has_every_report_that_the_table_names():
+    rows = read_rows()
+    assert len(rows) > 40
+    assert [name for _, warnings, signs in rows for name in unknown_names(warnings, signs)] == []
+
+
+def test_each_row_links_to_a_guide_and_names_a_report_or_says_that_there_is_none():
+    for case, warnings, signs in read_rows():
+        assert re.search(r"\]\(\.\./(guides|operate)/", case), case
+        if warnings.startswith("not reported"):
+            assert not signs, case
+        else:
+            assert "`" in warnings + signs, case
+
+
+@pytest.mark.parametrize(
+    ("warnings", "signs", "wrong"),
+    [
+        ("`missed the period of` or `skipped the period of`", "", "skipped the period of"),
+        ("`Warn of a run that does not stop`", "", "Warn of a run that does not stop"),
+        ("", "[`job_missed`](counters.md), [`job_mised`](counters.md)", "job_mised"),
+        ("", "`GossipNotSaving`, `GossipNotSaved`", "GossipNotSaved"),
+        ("", "the trouble `no room`, the trouble `no space`", "no space"),
+        ("", "`Gap`, `Hole`", "Hole"),
+        ("", "`statistics().unread`", "statistics().unread"),
+    ],
+    ids=["warning", "docstring", "counter", "alert", "trouble", "class", "statistic"],
+)
+def test_a_wrong_name_is_noticed(warnings, signs, wrong):
+    assert unknown_names(warnings, signs) == [wrong]
