@@ -74,6 +74,7 @@ async def test_each_once_only_job_is_named_if_its_runs_overlap(gossip_network, n
             await trio.sleep(6)
         await a.join(["b:7946"])
         await trio.sleep(2)
+        assert "start again" not in caplog.text, "one run of each job goes on"
     assert set(re.findall("the job '(.*)' has had two runners", caplog.text)) == set(keys)
 
 
@@ -132,18 +133,26 @@ async def test_a_run_is_not_cut_off_if_it_never_began_or_another_has_succeeded(
     calls = RankedCalls(Mock(config=Config.lan(name="a")), time.time, Mock())
     job = calls.board.offer(JobSpec("migration", is_once=True), 0)
     calls.board.tables.learn(job.name, JobRecord(is_done=is_done))
+    calls._is_leaving = True
     calls._report_cut_off(job, Mock(key="migration", has_started=has_started))
     assert (CUT_OFF in caplog.text) == is_named
 
 
-async def test_a_leave_names_no_other_kind_of_job_and_no_cancelled_call(gossip_network, caplog):
+async def test_a_leave_names_no_other_kind_of_job(gossip_network, caplog):
     async with gossip_network.clusters("a", drain_timeout=1) as (a,):
         a.add_singleton("poller", trio.sleep_forever)
         a.add_every("report", 1, trio.sleep_forever)
+        await trio.sleep(8)
+        await a.leave()
+    assert "once-only" not in caplog.text
+
+
+async def test_a_run_is_named_if_the_program_cancels_it_on_its_way_out(gossip_network, caplog):
+    async with gossip_network.clusters("a") as (a,):
         with trio.move_on_after(8):
             await a.run_once("migration", trio.sleep_forever)
-        await a.leave()
-    assert "this member leaves before" not in caplog.text
+    (line,) = caplog.messages
+    assert line.startswith("a call was cancelled before the once-only job 'migration' has")
 
 
 @pytest.mark.long

@@ -90,7 +90,8 @@ def _are_independent(earlier: Mark, later: Mark) -> bool:
     if later.crashes > earlier.crashes:
         return True
     # Sides that meet during their runs merge their origins, and mark the period as contested.
-    # Without that mark, a further run of a period that has ended is a run by hand.
+    # Without that mark, a further run of a period that has ended is a run by hand. With it,
+    # a run by hand can make a member that was away report the period once more.
     return earlier.is_contested or later.is_contested
 
 
