@@ -129,6 +129,25 @@ def test_a_record_shows_a_second_run_beside_the_local_one(spec, record, has_met_
 
 
 @pytest.mark.parametrize(
+    ("our_stage", "their_start", "their_period", "is_proof"),
+    [
+        pytest.param(PeriodStage.BEGUN, 10, 30, True, id="our period"),
+        pytest.param(PeriodStage.BEGUN, 9, 30, False, id="an earlier period"),
+        pytest.param(PeriodStage.BEGUN, 10, 10, False, id="an attempt that ours repeats"),
+        pytest.param(PeriodStage.ENDED, 10, 30, False, id="beside a run by hand"),
+    ],
+)
+def test_a_late_run_finds_that_a_rival_has_run_its_period_and_begun_the_next(
+    our_stage, their_start, their_period, is_proof
+):
+    ours = Mark(period=10, serial=20, stage=our_stage, origin=10)
+    theirs = Mark(period=their_period, serial=30, stage=PeriodStage.BEGUN, origin=their_period)
+    watch = watch_run(PERIODIC, JobRecord(mark=ours))
+    record = JobRecord(start=Start(their_start, their_start), mark=theirs)
+    assert watch.check_record(record) == is_proof
+
+
+@pytest.mark.parametrize(
     ("spec", "known"),
     [
         (ONCE, attempt(10, RunOutcome.INTERRUPTED)),

@@ -130,10 +130,23 @@ class RunWatch:
             return True
         if self.job.spec.is_once:
             return record.is_done or self._has_stopped_rival(record.result)
+        if is_new_start and self._is_overtaken(record):
+            return True
         # An earlier start can be late news of an earlier period, or of an interrupted attempt that
         # ours repeats. Its runner would then have known of ours, or have given the job up.
         is_of_this_period = is_new_start and 0 < record.mark.origin <= record.start.serial
         return is_of_this_period and (record.mark.is_contested or self._has_met_rival)
+
+    def _is_overtaken(self, record: JobRecord) -> bool:
+        """Return whether another runner has run the local period, and gone on to a later one.
+
+        A member that takes a job over starts its period late, so it can lag behind the other side.
+        """
+        ours = self._known.mark
+        if ours.stage is not PeriodStage.BEGUN:  # a run by hand follows its period's own run
+            return False
+        # The start is by the clock that chose its period, so no two clocks are compared.
+        return ours.period < record.mark.period and ours.period <= record.start.at
 
     def _has_stopped_rival(self, result: Result) -> bool:
         """Return whether an earlier attempt has gone on until its runner met this member.
