@@ -25,4 +25,4 @@ def test_a_history_depends_only_on_its_seed():
 
 @pytest.mark.long
 def test_a_load_balancer_that_leads_a_dial_to_a_leaving_member_is_tried_again():
-    play(23385534998400, scenes=("restart_seed",), steps=1)
+    play(23385534998400, scenes=("restart_seed",), steps=1, has_drift=False)

@@ -1,111 +1,28 @@
 """Pods whose only seed is one virtual address, like that of a Kubernetes Service."""
 
-import random
-from itertools import count
-
 import pytest
 import trio
 
+from tests.runtime.finding.boots import QUIET_AFTER, SERVICE, Service, boot_together
 from tests.runtime.finding.site import KEY, WRONG_KEY, is_whole, open_site, until
-from trio_gossip.services._finding.finding import FURTHER_SEARCHES, REFUSING_SECONDS
+from tests.runtime.jobs.ledger import let_clocks_drift
+from tests.runtime.jobs.verdicts import Verdict
+from trio_gossip.services._finding.finding import FURTHER_SEARCHES
 from trio_gossip.testing import GossipNetwork
-
-SERVICE = "10.96.0.1"
-EMPTY_HOST = "10.96.0.2"
-"""The host to which a Service without endpoints leads, because it refuses every connection."""
-
-QUIET_AFTER = 150
-"""Seconds after which a member of a small cluster has spent its further searches."""
-
-
-class RoundRobin:
-    """A stand-in for the generator with which the kit chooses a host behind a virtual address."""
-
-    def __init__(self):
-        self._turns = count()
-
-    def choice(self, hosts):
-        return hosts[next(self._turns) % len(hosts)]
-
-
-class Service:
-    """A virtual address, and the pods that it lists."""
-
-    def __init__(self, site, address=SERVICE):
-        self._site = site
-        self._endpoints = []
-        self.address = address
-        site.network.add_host(EMPTY_HOST)
-        site.network.virtual_address(address, EMPTY_HOST)
-
-    def list_pod(self, host):
-        self._endpoints.append(host)
-        self._site.network.virtual_address(self.address, *self._endpoints)
-
-    async def start_pods(self, hosts, **options):
-        """Start and list one pod after the other, and return their workers."""
-        workers = []
-        for host in hosts:
-            self._site.network.add_host(host)
-            workers += await self._site.start(host, join=[self.address], **options)
-            self.list_pod(host)
-            await trio.sleep(1)
-        return workers
-
-
-async def boot_pod(site, service, host, rng, *, start_spread, lists_unready):
-    site.network.add_host(host)
-    if lists_unready:
-        service.list_pod(host)
-    await trio.sleep(rng.uniform(0, start_spread))
-    (worker,) = await site.start(host, join=[service.address])
-    if not lists_unready:
-        await worker.member.wait_ready()
-        await trio.sleep(rng.uniform(0, start_spread))  # until the next readiness probe
-        service.list_pod(host)
-
-
-async def boot_together(network, choice):
-    """Boot some pods, and check that they end as one cluster with one runner."""
-    rng = random.Random(network.seed)
-    pods = rng.randint(4, 6)
-    timing = {"start_spread": rng.choice([0, 0, 3]), "lists_unready": rng.random() < 0.5}
-    if choice == "round-robin":
-        network._routes._rng = RoundRobin()
-
-    async with open_site(network) as site:
-        service = Service(site)
-        async with trio.open_nursery() as nursery:
-            for number in range(pods):
-                host = f"10.9.1.{number + 1}"
-                nursery.start_soon(lambda host=host: boot_pod(site, service, host, rng, **timing))
-
-        def is_settled():
-            return is_whole(site.workers) and len(site.runners) == 1
-
-        assert await until(is_settled, QUIET_AFTER), [each.view for each in site.workers]
-        await trio.sleep(5)
-        assert is_settled()
-        if timing["lists_unready"]:
-            # A query can reach a running pod, and its dial one that has not started. Twice in a
-            # row, that looks like a refusal, as the manual says. The report has to end.
-            await until(
-                lambda: all(each.trouble != "refusing" for each in site.workers), REFUSING_SECONDS
-            )
-        assert [each.trouble for each in site.workers] == [None] * pods
 
 
 @pytest.mark.parametrize("choice", ["random", "round-robin"])
 @pytest.mark.history(16, quick=0)
 async def test_pods_that_boot_together_form_one_cluster_with_one_runner(gossip_network, choice):
-    await boot_together(gossip_network, choice)
+    let_clocks_drift(gossip_network)
+    Verdict(await boot_together(gossip_network, choice)).check()
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(("choice", "pinned_seed"), [("random", 1), ("round-robin", 33)])
 def test_groups_that_have_met_apart_behind_a_service_merge(choice, pinned_seed):
     network = GossipNetwork(pinned_seed)
-    network.run(boot_together, network, choice)
+    Verdict(network.run(boot_together, network, choice)).check()
 
 
 @pytest.mark.long

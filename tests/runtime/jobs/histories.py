@@ -13,6 +13,7 @@ from contextlib import suppress
 import trio
 
 import trio_gossip
+from tests.runtime.jobs.ledger import JobLedger, Kind, let_clocks_drift
 from trio_gossip import JoinError, LocalProtocolError, open_cluster
 from trio_gossip.testing import GossipNetwork
 
@@ -23,9 +24,14 @@ PERIOD = 2
 
 
 class Ledger:
-    """A record of where each job runs, and of which periods were run."""
+    """A record of where each job runs, and of which periods were run.
 
-    def __init__(self):
+    Attributes:
+        jobs: The single calls and the warnings, for ``verdicts.py``.
+    """
+
+    def __init__(self, jobs):
+        self.jobs = jobs
         self.at = defaultdict(list)
         self.overlaps, self.gaps = [], []
         self.tokens = {}
@@ -58,12 +64,12 @@ class Ledger:
 class World:
     """Five workers with the same jobs, one of them periodic. A job takes up to 0.5 s to stop."""
 
-    def __init__(self, network, nursery, keys=KEYS, majority_of=None, *, sticky=False):
+    def __init__(self, network, nursery, jobs, keys=KEYS, majority_of=None, *, sticky=False):
         self.network, self.nursery = network, nursery
         self.rng = random.Random(network.seed)
         self.keys = [f"job-{number}" for number in range(keys)]
         self.options = {"tag": TAG, "majority_of": majority_of, "sticky": sticky}
-        self.ledger = Ledger()
+        self.ledger = Ledger(jobs)
         self.broken = defaultdict(trio.Event)
         self.in_period = set()
 
@@ -81,7 +87,7 @@ class World:
         self.ledger.period_overlaps += bool(self.in_period)
         self.in_period.add(cluster)
         try:
-            await trio.sleep(self.rng.uniform(0, 1))
+            await self.ledger.jobs.work(Kind.PERIODIC, cluster.local.name, self.rng.uniform(0, 1))
         finally:
             self.in_period.discard(cluster)
 
@@ -98,20 +104,22 @@ class World:
         token = trio_gossip.current_job().token
         ledger.falling += token <= ledger.tokens.get(key, 0)
         ledger.tokens[key] = token
-        try:
-            await self.broken[key].wait()
-            del self.broken[key]
-            raise ConnectionError
-        finally:
-            with trio.CancelScope(shield=True):
-                await trio.sleep(self.rng.uniform(0, 0.5))
-            ledger.record(key, cluster, begins=False)
+        with ledger.jobs.calling(Kind.SINGLETON, cluster.local.name):
+            try:
+                await self.broken[key].wait()
+                del self.broken[key]
+                raise ConnectionError
+            finally:
+                with trio.CancelScope(shield=True):
+                    await trio.sleep(self.rng.uniform(0, 0.5))
+                ledger.record(key, cluster, begins=False)
 
     async def end(self, name):
         """Kill a process, and record that its jobs have stopped."""
         cluster = self.network.cluster_of(name)
         for key in self.keys:
             self.ledger.record(key, cluster, begins=False)
+        self.ledger.jobs.note_stop(name, is_crash=True)
         await self.network.crash(name)
 
     async def start(self, name, **options):
@@ -197,16 +205,17 @@ KINDS = {
 }
 
 
-async def history(network, kind, steps=6):
+async def history(network, jobs, kind, steps=6):
     """Run one history and return its ledger. ``kind`` may end with ``-sticky``."""
     if kind == "start":
-        return await start_at_once(network)
+        return await start_at_once(network, jobs)
     step, majority_of, loss = KINDS[kind.removesuffix("-sticky")]
     async with (
         network.clusters(*NAMES, tags={"role": "worker"}) as members,
         trio.open_nursery() as nursery,
     ):
-        world = World(network, nursery, majority_of=majority_of, sticky=kind.endswith("-sticky"))
+        sticky = kind.endswith("-sticky")
+        world = World(network, nursery, jobs, majority_of=majority_of, sticky=sticky)
         for member in members:
             world.offer(member)
         await network.run_for(2)
@@ -217,7 +226,7 @@ async def history(network, kind, steps=6):
         return _end(world, [network.cluster_of(name) for name in NAMES])
 
 
-async def start_at_once(network):
+async def start_at_once(network, jobs):
     """Start all members within two seconds, with two seeds."""
 
     async def live(name):
@@ -234,7 +243,7 @@ async def start_at_once(network):
 
     members = []
     async with trio.open_nursery() as nursery:
-        world = World(network, nursery)
+        world = World(network, nursery, jobs)
         for name in NAMES:
             nursery.start_soon(live, name)
         await network.run_for(30)
@@ -242,7 +251,7 @@ async def start_at_once(network):
 
 
 def _end(world, members):
-    ledger, world.ledger = world.ledger, Ledger()
+    ledger, world.ledger = world.ledger, Ledger(JobLedger())
     ledger.close()
     for key in world.keys:
         runners = [each.local.name for each in ledger.at[key]]
@@ -254,7 +263,10 @@ def _end(world, members):
 
 def play(kind, seed, steps=6):
     network = GossipNetwork(seed=seed)
-    return network.run(history, network, kind, steps)
+    let_clocks_drift(network)
+    jobs = JobLedger()
+    with jobs.listening():
+        return network.run(history, network, jobs, kind, steps)
 
 
 if __name__ == "__main__":

@@ -5,6 +5,7 @@ from itertools import pairwise
 import pytest
 
 from tests.runtime.jobs.histories import PERIOD, play
+from tests.runtime.jobs.verdicts import Verdict
 
 pytestmark = pytest.mark.long
 
@@ -19,6 +20,9 @@ def test_no_job_has_two_runners_and_no_period_runs_twice(kind, gossip_seed):
     assert (sum(ledger.overlaps), ledger.falling, ledger.misplaced) == (0, 0, 0)
     steps = {after - before for before, after in pairwise(ledger.periods)}
     assert (min(steps), ledger.period_overlaps) == (PERIOD, 0)
+    verdict = Verdict(ledger.jobs)
+    verdict.check()
     if kind in PLANNED:
+        assert verdict.reports == []
         assert max(ledger.gaps, default=0) < 0.02
         assert steps == {PERIOD}, "no period may be skipped"

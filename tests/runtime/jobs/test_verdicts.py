@@ -1,0 +1,76 @@
+"""The exceptions of the check of repeats are narrow, and an old repeat explains no new report."""
+
+import math
+
+import pytest
+
+from tests.runtime.jobs.ledger import Call, JobLedger, Kind, Line, Stop
+from tests.runtime.jobs.verdicts import Gap, Verdict
+
+TWO_RUNNERS = "the job 'job' has had two runners; check its effects."
+
+
+def singleton(member, began, ended):
+    return Call("job", Kind.SINGLETON, member, None, began, ended)
+
+
+def period(member, start):
+    return Call("job", Kind.PERIODIC, member, start, start, start + 1, has_succeeded=True)
+
+
+def migration(member, began, ended, *, has_succeeded=True):
+    return Call("job", Kind.ONCE, member, None, began, ended, has_succeeded)
+
+
+def crash(member, at):
+    return Stop(at, member, is_crash=True)
+
+
+def judge(*events):
+    ledger = JobLedger()
+    ledger.calls = [event for event in events if isinstance(event, Call)]
+    ledger.lines = [event for event in events if isinstance(event, Line)]
+    ledger.stops = [event for event in events if isinstance(event, Stop)]
+    return Verdict(ledger)
+
+
+OVERLAP = singleton("a", 0, 100), singleton("b", 90, 200)
+HANDED_OVER = singleton("a", 0, 100), singleton("b", 90, 100)
+PERIODS = period("a", 10), period("b", 10), period("a", 20)
+GAPS = {
+    "both still run": ([singleton("a", 0, math.inf), singleton("b", 9, math.inf)], Gap.NOT_MET),
+    "one still runs": ([singleton("a", 0, 100), singleton("b", 90, math.inf)], None),
+    "a crash ends the overlap": ([*OVERLAP, crash("a", 100)], Gap.RUN_LOST),
+    "a crash after the overlap": ([*OVERLAP, crash("b", 200)], None),
+    "a crash after a success": ([migration("a", 0, 5), migration("b", 7, 9), crash("a", 6)], None),
+    "a crash before the next period": ([*PERIODS, crash("c", 15)], Gap.SIDE_BEHIND),
+    "a crash after the next period": ([*PERIODS, crash("c", 25)], None),
+    "a third runner": ([*HANDED_OVER, singleton("c", 100, 200)], Gap.TAKEN_OVER),
+    "the winner starts again": ([*HANDED_OVER, singleton("b", 100, 200)], None),
+    "a recent line": ([*OVERLAP, Line(50, "a", TWO_RUNNERS)], Gap.THROTTLED),
+    "an old line": ([*OVERLAP, Line(30, "a", TWO_RUNNERS)], None),
+    "a third member's line": ([*OVERLAP, Line(50, "c", TWO_RUNNERS)], None),
+}
+
+
+@pytest.mark.parametrize("case", GAPS)
+def test_an_unreported_repeat_is_excused_only_for_a_listed_reason(case):
+    events, gap = GAPS[case]
+    verdict = judge(*events)
+    (repeat,) = verdict.repeats
+    assert verdict.gap_of(repeat) is gap
+    assert verdict.misses() == ([repeat] if gap is None else [])
+
+
+@pytest.mark.parametrize(("at", "is_true"), [(80, False), (100, True), (300, False)])
+def test_two_runners_may_be_reported_only_while_one_of_them_runs(at, is_true):
+    verdict = judge(*OVERLAP, Line(at, "a", TWO_RUNNERS))
+    assert bool(verdict.true_repeat_reports()) == is_true
+    assert bool(verdict.false_reports()) != is_true
+
+
+def test_a_retry_is_no_repeat():
+    calls = migration("a", 0, 5, has_succeeded=False), migration("b", 7, 9)
+    verdict = judge(*calls, Line(8, "b", TWO_RUNNERS))
+    assert verdict.repeats == []
+    assert verdict.false_reports()
