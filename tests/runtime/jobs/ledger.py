@@ -112,12 +112,14 @@ class JobLedger:
                 lines.append(Line(trio.current_time(), member, record.getMessage()))
 
         collector = Collector(logging.WARNING)
-        logger = logging.getLogger("trio_gossip.driver")
-        logger.addHandler(collector)
+        loggers = logging.getLogger("trio_gossip.driver"), logging.getLogger("trio_gossip.jobs")
+        for logger in loggers:
+            logger.addHandler(collector)
         try:
             yield
         finally:
-            logger.removeHandler(collector)
+            for logger in loggers:
+                logger.removeHandler(collector)
 
 
 class _DriftingOffsets(dict):

@@ -54,6 +54,14 @@ def test_a_partition_that_ends_during_a_late_period_is_reported():
     assert verdict.is_reported(repeat)
 
 
+@pytest.mark.long
+def test_a_deploy_that_cuts_off_a_migration_names_it_and_reports_no_repeat():
+    verdict = Verdict(rough.play(23))
+    verdict.check()
+    (report,) = verdict.reports
+    assert "before the once-only job 'late' has succeeded" in report.text
+
+
 async def test_the_clocks_of_a_history_drift_apart(gossip_network):
     let_clocks_drift(gossip_network)
     async with gossip_network.clusters("a", "b") as members:

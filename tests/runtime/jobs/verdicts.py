@@ -21,7 +21,7 @@ SUCCEEDED_TWICE = re.compile(r"the job '(?P<key>[^']+)' has succeeded twice")
 PERIOD_TWICE = re.compile(r"the job '(?P<key>[^']+)' has run twice for (?P<date>[^,]+) UTC")
 TWO_RUNNERS = re.compile(r"the job '(?P<key>[^']+)' has had two runners")
 FURTHER_JOBS = re.compile(r"further jobs have had two runners")
-CUT_OFF = re.compile(r"this member leaves before the once-only job '(?P<key>[^']+)' has succeeded")
+CUT_OFF = re.compile(r"(?P<event>.+) before the once-only job '(?P<key>[^']+)' has succeeded")
 HELD_UP = re.compile(r"this member cannot run (?P<keys>'.+'.*?): waiting for")
 
 PATIENCE = Config.lan(name="any").job_patience
@@ -120,7 +120,7 @@ class Verdict:
             doubled = [key for key in self._calls if self._has_had_two_runners(key, line)]
             return len(doubled) > REPEATS_NAMED_MAX
         if match := CUT_OFF.match(line.text):
-            return self._is_cut_off(match["key"], line)
+            return self._is_cut_off(match["key"], line, by_leave="leaves" in match["event"])
         keys = re.findall(r"'([^']+)'", HELD_UP.match(line.text)["keys"])
         return not any(self._has_lately_begun(key, line) for key in keys)
 
@@ -134,15 +134,13 @@ class Verdict:
             if line.at <= max(first.ended, second.ended)
         )
 
-    def _is_cut_off(self, key, line):
-        """Return whether the member was told to leave during a call that has not succeeded."""
+    def _is_cut_off(self, key, line, *, by_leave):
+        """Return whether the member was in a call that has not succeeded, and was told to leave."""
         leaves = [stop for stop in self._ledger.stops if not stop.is_crash and stop.at <= line.at]
-        return any(
-            call.member == stop.member == line.member and stop.at <= call.ended
-            for call in self._calls[key]
-            if call.began <= line.at and not call.has_succeeded
-            for stop in leaves
-        )
+        if by_leave and not any(stop.member == line.member for stop in leaves):
+            return False
+        own = [call for call in self._calls[key] if call.member == line.member]
+        return any(call.began <= line.at <= call.ended and not call.has_succeeded for call in own)
 
     def _has_lately_begun(self, key, line):
         own = [call for call in self._calls[key] if call.member == line.member]
