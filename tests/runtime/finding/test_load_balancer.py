@@ -9,6 +9,7 @@ from tests.runtime.jobs.ledger import let_clocks_drift
 from tests.runtime.jobs.verdicts import Verdict
 from trio_gossip.services._finding.finding import FURTHER_SEARCHES
 from trio_gossip.testing import GossipNetwork
+from trio_gossip.testing.kit.wire import Wire
 
 
 @pytest.mark.parametrize("choice", ["random", "round-robin"])
@@ -98,3 +99,33 @@ async def test_seeds_that_are_the_addresses_of_members_get_no_further_search(sit
     queries = [site.queries(each) for each in site.workers]
     await trio.sleep(40)
     assert [site.queries(each) for each in site.workers] == queries
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("green_name", "is_merged"), [("shop", True), ("shop-green", False)])
+async def test_only_different_names_keep_blue_and_green_apart_for_good(site, green_name, is_merged):
+    blue = await Service(site).start_pods(["10.9.1.1", "10.9.1.2", "10.9.1.3"])
+    green = await Service(site, "10.96.0.3").start_pods(["10.9.2.1"], cluster=green_name)
+    await trio.sleep(QUIET_AFTER)
+
+    site.network.virtual_address(SERVICE, "10.9.2.1")
+    await site.stop(blue[:2])
+    await trio.sleep(30)
+    assert (green[0].name in blue[2].view) == is_merged
+
+
+@pytest.mark.long
+async def test_a_seed_with_its_port_works_behind_a_service_that_passes_only_tcp(site, monkeypatch):
+    send_packet = Wire.send_packet
+
+    def drop_at_service(wire, data, address, *arguments):
+        if address.host != SERVICE:
+            send_packet(wire, data, address, *arguments)
+
+    monkeypatch.setattr(Wire, "send_packet", drop_at_service)
+    service = Service(site)
+    for host in ("10.9.1.1", "10.9.1.2", "10.9.1.3"):
+        site.network.add_host(host)
+        await site.start(host, number=2, join=[f"{SERVICE}:7946"])
+        service.list_pod(host)
+    assert await until(lambda: is_whole(site.workers), 10)

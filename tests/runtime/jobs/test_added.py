@@ -229,3 +229,24 @@ async def test_the_last_member_without_a_store_names_the_schedules_that_matter(
         await trio.sleep(1)
         await a.leave()
     assert "so 'nightly' would miss periods" in caplog.text
+
+
+@pytest.mark.long
+async def test_a_singleton_that_has_returned_runs_again_on_a_higher_ranked_newcomer(
+    gossip_network, caplog
+):
+    runners = []
+
+    async def work(name):
+        runners.append(name)
+
+    async with gossip_network.clusters("a", "b") as members:
+        higher, lower = (member.name for member in members[0].owners("job", 2))
+    async with gossip_network.cluster(lower) as first:
+        first.add_singleton("job", work, lower)
+        await trio.sleep(6)
+        async with gossip_network.cluster(higher, join=lower) as newcomer:
+            newcomer.add_singleton("job", work, higher)
+            await trio.sleep(6)
+    assert runners == [lower, higher]
+    assert "has returned, but can run again when members join or leave" in caplog.text
