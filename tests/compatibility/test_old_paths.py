@@ -101,6 +101,28 @@ def test_pickled_declarations_of_0_15_load(tmp_path):
     assert repr(loaded) == repr(expected["declared"])
 
 
+DECLARATIONS = """
+import pickle, sys, trio_gossip as g
+declared = [g.Call("greet", str, str), g.Topic("news", int), g.SharedValue("cap", list[int])]
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("version", ["0.15", "0.16"])
+def test_pickled_declarations_pass_to_and_from_a_released_version(version, tmp_path):
+    expected = {}
+    exec(DECLARATIONS, expected)
+    script = (
+        f"loaded = pickle.loads({pickle.dumps(expected['declared'])!r})\n"
+        "assert repr(loaded) == repr(declared)\n"
+        "assert loaded[0]._dump_request('hi') == declared[0]._dump_request('hi')\n"
+        "sys.stdout.buffer.write(pickle.dumps(declared))"
+    )
+    loaded = pickle.loads(run(DECLARATIONS + script, unpack(version, tmp_path)))
+    assert repr(loaded) == repr(expected["declared"])
+    assert loaded[0]._dump_request("hi") == b'"hi"'
+
+
 def test_the_old_path_of_the_cluster_has_its_functions_and_the_types_of_its_methods():
     for name in ("Cluster", "open_cluster", "serve_cluster", "Member", "ClusterStoppedError"):
         assert pkgutil.resolve_name(f"trio_gossip.cluster:{name}") is getattr(trio_gossip, name)
