@@ -92,6 +92,17 @@ async def test_a_worker_that_adds_the_handler_and_is_slow_is_only_named(gossip_n
         assert await time_out(a, lambda: w.answers("work")(hang)) == f"w: {PLAIN}"
 
 
+async def test_a_worker_that_takes_the_call_and_then_drops_its_tag_is_only_named(gossip_network):
+    async with gossip_network.clusters("a", "w") as (a, w):
+
+        @w.answers("work")
+        async def work(question):
+            w.update_tags({"role": "other"})
+            await hang(question)
+
+        assert await time_out(a, lambda: w.update_tags(WORKER)) == f"w: {PLAIN}"
+
+
 async def test_a_refusal_does_not_count_against_the_next_process_of_a_member(gossip_network):
     async def restart(task_status):
         async with gossip_network.cluster("w", join=["a"], tags=WORKER):
