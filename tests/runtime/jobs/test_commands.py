@@ -134,6 +134,40 @@ async def test_a_wrong_key_is_refused(three):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("caller", [0, 2])
+@pytest.mark.parametrize(
+    ("old", "new", "hint"),
+    [
+        (None, ["a"], "; that key is offered as another job, with the tag a"),
+        ("a", ["b"], "; that key is offered as another job, with the tag b"),
+        (
+            "a",
+            ["b", None],
+            "; that key is offered as another job, without a tag and with the tag b",
+        ),
+        ("a", [], ""),
+    ],
+)
+async def test_triggering_an_old_job_names_the_tags_that_its_key_has_now(
+    three, caller, old, new, hint
+):
+    three[0].update_tags({"a": "1", "b": "1"})
+    three[0].add_every("unrelated", 60, trio.sleep, 0, tag="b")
+    removed = Report(three[0], tag=old)
+    await three[0].trigger_job("job", tag=old)
+    removed.handles[0].remove()
+    reports = [Report(three[0], tag=tag) for tag in new]
+    await trio.sleep(6)
+
+    with pytest.raises(LocalProtocolError, match=f"^no member offers the job 'job'{hint}$"):
+        await three[caller].trigger_job("job", tag=old)
+    # An old job need not have left a record.
+    with pytest.raises(LocalProtocolError, match=f"^there is no job 'job' with the tag c{hint}$"):
+        await three[caller].trigger_job("job", tag="c")
+    assert not any(report.runs for report in reports)
+
+
+@pytest.mark.long
 async def test_a_forgotten_job_is_new_even_when_an_old_store_returns(gossip_network):
     runs = []
 
