@@ -89,6 +89,21 @@ async def test_sigterm_leaves_and_runs_cleanup_before_the_process_exits(prefix, 
     assert await run(ONE_MEMBER, "a", prefix=prefix) == (code, lines, "", {"a": MemberLeft})
 
 
+ALREADY_ENDING = """
+async def main():
+    async with member("a"):
+        terminate()  # the block ends by itself, before it can be cancelled
+    print("still running after SIGTERM")
+
+trio.run(main)
+"""
+
+
+@pytest.mark.long
+async def test_sigterm_ends_a_program_that_would_go_on_after_a_block_that_is_ending():
+    assert await run(ALREADY_ENDING, "a") == (-signal.SIGTERM, [], "", {"a": MemberLeft})
+
+
 SEVERAL = """
 async def wait(name, ready=None):
     async with member(name):
