@@ -1,0 +1,171 @@
+"""Both sides log a refusal by ``allowed_networks`` or ``admit``, and a healthy cluster is quiet."""
+
+from contextlib import suppress
+
+import pytest
+import trio
+
+from tests.engine.bench import Bench, address_of, alive
+from tests.engine.exchanging import record, table
+from tests.runtime.world import seed_of
+from trio_gossip import JoinError, open_member
+from trio_gossip._model.failures import RefusalReason
+from trio_gossip.codec.messages import Refusal
+from trio_gossip.engine.outputs import Remark
+from trio_gossip.testing import GossipNetwork
+
+RULES = {
+    "allowed_networks": {"allowed_networks": ("10.0.0.0/24",)},
+    "admit hook": {"admit": lambda member: member.address.host.startswith("10.0.0.")},
+}
+
+
+def lines_with(caplog, words):
+    return [line for line in caplog.messages if words in line]
+
+
+def remarks(outputs):
+    return [output.text for output in outputs if isinstance(output, Remark)]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("rule", RULES)
+def test_both_sides_name_the_rule_that_stops_a_job(caplog, rule):
+    async def program(name):
+        options = RULES[rule] if name == "agent" else {}
+        async with open_member(cluster="shop", join=["10.0.0.1"], **options) as cluster:
+            if name == "moved":
+                cluster.add_singleton("orders", trio.sleep_forever)
+            await trio.sleep_forever()
+
+    async def play(network):
+        async with (
+            network.programs(program, "seed", host="10.0.0.1"),
+            network.programs(program, "agent", host="10.0.0.2"),
+        ):
+            await network.run_for(10)
+            assert not caplog.messages
+            async with network.programs(program, "moved", host="10.0.1.1"):
+                await network.run_for(50)
+
+    network = GossipNetwork()
+    network.run(play, network)
+    [refusing] = lines_with(caplog, "a peer is refused")
+    assert f"this member's {rule}: 'moved' at 10.0.1.1:7946" in refusing
+    [refused] = lines_with(caplog, "the member at 10.0.0.2:7946 refuses this one")
+    assert f"agent does not admit moved because of its {rule}" in refused
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("rule", RULES)
+async def test_strangers_get_one_line_a_minute_together(world, caplog, rule):
+    await world.start("a", **RULES[rule])
+    for number in range(1, 6):
+        stranger = await world.start(f"x'%s{number}", host=f"10.0.1.{number}")
+        with suppress(JoinError):
+            await stranger.join([seed_of("a")])
+        await trio.sleep(10)
+    [line] = lines_with(caplog, "a peer is refused")
+    assert not lines_with(caplog, "refuses this one")  # a join has its own report
+    assert f'{rule}: "x\'%s1" at' in line
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("rule", RULES)
+async def test_a_refused_joiner_blames_the_rule_and_not_the_keys(world, caplog, rule):
+    await world.start("a", **RULES[rule])
+    stranger = await world.start("x", host="10.0.1.1")
+    with suppress(JoinError):
+        await stranger.join([seed_of("a")])
+    await trio.sleep(20)
+    [line] = lines_with(caplog, "cannot be joined")
+    assert "check the allowed_networks and admit hook" in line
+    assert ("because of its allowed_networks" in line) == (rule == "allowed_networks")
+    assert "keys" not in line
+
+
+@pytest.mark.long
+def test_a_member_that_cannot_be_joined_also_suspects_the_rules(caplog):
+    async def program(name):
+        options = RULES["allowed_networks"] if name == "a" else {}
+        async with open_member(cluster="shop", **options):
+            await trio.sleep_forever()
+
+    async def play(network):
+        async with network.programs(program, "a", host="10.0.0.1"):
+            await network.run_for(10)
+            async with network.programs(program, "x", host="10.0.1.1") as (stranger,):
+                with pytest.raises(JoinError):
+                    await stranger.join(["10.0.0.1"])
+                await network.run_for(20)
+
+    network = GossipNetwork()
+    network.run(play, network)
+    assert "admission rules" in lines_with(caplog, "cannot join this member")[0]
+
+
+def test_a_refusal_is_forgotten_when_the_peer_is_admitted():
+    bench = Bench(admit=lambda candidate: candidate.meta == b"good")
+    assert remarks(bench.receive("x", alive("a")))
+    assert not remarks(bench.receive("x", alive("a", 2, meta=b"good")))
+    assert not bench.engine._context.ruled_out
+
+
+@pytest.mark.long
+async def test_narrowing_the_rule_after_a_move_logs_nothing(world, caplog):
+    await world.start("a")
+    old = await world.start("x", host="10.0.1.1")
+    await old.join([seed_of("a")])
+    await old.leave()
+    narrow = await world.start("b", **RULES["allowed_networks"])
+    await narrow.join([seed_of("a")])
+    await trio.sleep(60)
+    assert not lines_with(caplog, "refuse")
+
+
+def test_a_hook_that_fails_is_not_also_reported_as_refusing():
+    bench = Bench(admit=lambda _: None)
+    bench.do("join", address_of("peer"), token=1)
+    exchange = bench.opened()[-1].exchange
+    bench.do("exchange_opened", exchange, ())
+    [text] = remarks(bench.frames(exchange, *table(record("peer"))))
+    assert text.startswith("the admit hook failed")
+
+
+@pytest.mark.long
+async def test_a_refusal_is_logged_with_memberlists_format(world, caplog):
+    await world.start("a", wire="memberlist", **RULES["allowed_networks"])
+    stranger = await world.start("x", host="10.0.1.1", wire="memberlist")
+    with suppress(JoinError):
+        await stranger.join([seed_of("a")])
+    assert lines_with(caplog, "refused by this member's allowed_networks: 'x'")
+
+
+@pytest.mark.parametrize(
+    ("text", "count"),
+    [
+        ("peer does not admit me", 1),  # released versions name neither rule
+        ("peer does not admit me\n\x1b[2J", 0),  # the codec rejects such a text
+        ("peer has no room for more than 2 members", 0),
+    ],
+)
+def test_a_push_pull_reports_only_a_refusal_by_a_rule(text, count):
+    bench = Bench(push_pull_interval=0.1)
+    bench.know("peer")
+    bench.wait(0.11)
+    exchange = bench.opened()[-1].exchange
+    bench.do("exchange_opened", exchange, ())
+    lines = remarks(bench.frames(exchange, Refusal(RefusalReason.NOT_ADMITTED, text)))
+    assert len(lines) == count
+    assert all(line.isprintable() and "allowed_networks" in line for line in lines)
+
+
+@pytest.mark.long
+async def test_a_member_without_jobs_learns_of_the_refusal_by_push_pull(world, caplog):
+    await world.start("a")
+    picky = await world.start("b", **RULES["admit hook"])
+    await picky.join([seed_of("a")])
+    moved = await world.start("x", host="10.0.1.1", summaries=False, push_pull_interval=5)
+    await moved.join([seed_of("a")])
+    await trio.sleep(50)
+    assert lines_with(caplog, "refuses this one ('b does not admit x')")
