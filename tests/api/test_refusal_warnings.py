@@ -28,9 +28,9 @@ def remarks(outputs):
     return [output.text for output in outputs if isinstance(output, Remark)]
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("rule", RULES)
-def test_both_sides_name_the_rule_that_stops_a_job(caplog, rule):
+def move_past_an_agent(caplog, rule, seconds):
+    """Start a member with a job at an address that only the agent's rule excludes."""
+
     async def program(name):
         options = RULES[rule] if name == "agent" else {}
         async with open_member(cluster="shop", join=["10.0.0.1"], **options) as cluster:
@@ -46,10 +46,27 @@ def test_both_sides_name_the_rule_that_stops_a_job(caplog, rule):
             await network.run_for(10)
             assert not caplog.messages
             async with network.programs(program, "moved", host="10.0.1.1"):
-                await network.run_for(50)
+                await network.run_for(seconds)
 
     network = GossipNetwork()
     network.run(play, network)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("seconds", "count"), [(20, 0), (80, 1)])
+def test_only_lasting_refusals_by_an_older_peer_are_logged(caplog, monkeypatch, seconds, count):
+    # An agent that remembers no refused peer responds as the released versions do.
+    monkeypatch.setattr("trio_gossip.engine._claims.admission.RULED_OUT_MAX", 0)
+    move_past_an_agent(caplog, "allowed_networks", seconds)
+    lines = lines_with(caplog, "moved is no active member here; check whether its allowed_networks")
+    assert len(lines) == count
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("rule", RULES)
+def test_both_sides_name_the_rule_that_stops_a_job(caplog, rule):
+    move_past_an_agent(caplog, rule, 50)
+    assert not lines_with(caplog, "check whether")
     [refusing] = lines_with(caplog, "a peer is refused")
     assert f"this member's {rule}: 'moved' at 10.0.1.1:7946" in refusing
     [refused] = lines_with(caplog, "the member at 10.0.0.2:7946 refuses this one")
