@@ -8,7 +8,7 @@ import trio
 from tests.engine.bench import Bench, address_of, alive
 from tests.engine.exchanging import record, table
 from tests.runtime.world import seed_of
-from trio_gossip import JoinError, open_member
+from trio_gossip import Address, Config, JoinError, open_cluster, open_member
 from trio_gossip._model.failures import RefusalReason
 from trio_gossip.codec.messages import Refusal
 from trio_gossip.engine.outputs import Remark
@@ -58,8 +58,32 @@ def test_only_lasting_refusals_by_an_older_peer_are_logged(caplog, monkeypatch, 
     # An agent that remembers no refused peer responds as the released versions do.
     monkeypatch.setattr("trio_gossip.engine._claims.admission.RULED_OUT_MAX", 0)
     move_past_an_agent(caplog, "allowed_networks", seconds)
-    lines = lines_with(caplog, "moved is no active member here; check whether its allowed_networks")
+    lines = lines_with(caplog, "moved is no active member here; check whether")
     assert len(lines) == count
+    assert all("whether its allowed_networks or admit hook" in line for line in lines)
+
+
+@pytest.mark.long
+def test_a_member_that_peers_cannot_reach_is_not_only_told_of_rules(caplog):
+    async def main():
+        public = Address("192.0.2.1", 7946)
+        lease = network.virtual_address(public.host, "z")
+        config = Config.lan(name="z", seed=network.seed, advertise=public)
+        async with (
+            network.clusters("a", "b", config=Config.lan),
+            network.transport("z") as transport,
+            open_cluster(config, transport) as z,
+        ):
+            await z.join(["a:7946"])
+            z.add_every("report", 5, trio.sleep, 0)
+            await network.run_for(30)
+            lease.end()
+            await network.run_for(60)
+
+    network = GossipNetwork(0)
+    network.run(main)
+    [line] = lines_with(caplog, "z is no active member here")
+    assert "check whether it can reach this member's address" in line
 
 
 @pytest.mark.long
