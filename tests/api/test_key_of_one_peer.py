@@ -12,7 +12,7 @@ TWO_PASSES = 2 * 3.0 * (len(OTHERS) + 1)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("latency", [0.002, 0.04], ids=["near", "distant"])
+@pytest.mark.parametrize("latency", [0.002, 0.065], ids=["near", "distant"])
 @pytest.mark.parametrize("detector", ["evidence", "memberlist"])
 def test_a_probe_fetches_the_key_although_intermediaries_ack(detector, latency, gossip_seed):
     # Only a probe may open a stream to the peer. Any other stream would fetch the key by chance.
@@ -23,15 +23,12 @@ def test_a_probe_fetches_the_key_although_intermediaries_ack(detector, latency, 
     async def main(network):
         async with (
             network.clusters(*OTHERS, keyring=Keyring([OLD, NEW]), **settings),
-            network.cluster("switched", join="a", keyring=switched, **settings),
+            network.cluster("returned", join="a", keyring=Keyring([OLD]), **settings) as returned,
         ):
-            for name in OTHERS:
-                network.set_link("switched", name, latency=latency)
-            await network.run_for(10)
-            async with network.cluster(
-                "returned", join="a", keyring=Keyring([OLD]), **settings
-            ) as returned:
-                network.set_link("switched", "returned", latency=latency)
+            await network.run_for(10)  # so that its timeouts fit the near members only
+            async with network.cluster("switched", join="a", keyring=switched, **settings):
+                for name in (*OTHERS, "returned"):
+                    network.set_link("switched", name, latency=latency)
                 await trio.sleep(TWO_PASSES)
                 counters = returned.statistics().engine.counters
                 assert counters["probe_acked_indirectly"] > 0
