@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from trio_gossip._process import gil
 from trio_gossip._runtime import drain
 from trio_gossip.engine._detector import probe_round, suspicion, tracker
 from trio_gossip.services._finding import first_join
@@ -11,6 +12,7 @@ from trio_gossip.services._finding import first_join
 MACHINES = {
     drain: [*drain.DrainState],
     first_join: [*first_join.StartStage],
+    gil: [*gil.GilState],
     probe_round: [*probe_round.RoundStep, *probe_round.RoundOutcome],
     tracker: [*suspicion.SuspicionStage],
 }
