@@ -18,8 +18,11 @@ class Host:
     """A network namespace that exists while its keeper process runs."""
 
     def __init__(self):
-        keep = ["unshare", "--net", "sh", "-c", "ip link set lo up && echo here; exec sleep 600"]
-        self.keeper = subprocess.Popen(keep, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+        keep = ["unshare", "--net", "sh", "-c", "ip link set lo up && echo here; exec cat"]
+        # The keeper reads its input, so that it ends with the tests even if they are killed.
+        self.keeper = subprocess.Popen(
+            keep, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
+        )
         self.is_ready = self.keeper.stdout.readline() == b"here\n"
         self.prefix = ["nsenter", "--target", str(self.keeper.pid), "--net"]
 
@@ -40,6 +43,7 @@ class Host:
     def close(self):
         self.keeper.kill()
         self.keeper.wait()
+        self.keeper.stdin.close()
         self.keeper.stdout.close()
 
 

@@ -111,7 +111,7 @@ SLOW_TIER = (
 PEERS = (
     Program("Alertmanager", has_alertmanager, "its tests in make peers"),
     Program("Compose", has_compose, "its test in make peers"),
-    Program("Prometheus", on_path("prometheus", "promtool"), "its tests in make peers"),
+    Program("Prometheus", on_path("prometheus", "promtool"), "the tests of the alerts"),
     Program("Serf", on_path("serf"), "its tests in make peers"),
 )
 """The programs that tests/peers/install.sh downloads."""
