@@ -78,3 +78,27 @@ async def test_a_member_that_keeps_returning_is_not_hard_to_reach(gossip_network
             assert not await hard_to_reach_during(network, 3, members)
     assert "has declared this member failed" in caplog.text
     assert "keep declaring" not in caplog.text
+
+
+async def test_a_member_that_returns_in_a_forbidden_subnet_is_told_of_that_cause(gossip_network):
+    network = gossip_network
+
+    @asynccontextmanager
+    async def open_at(host, name, **changes):
+        config = Config.lan(name=name, seed=network.seed + ord(name), **changes)
+        async with network.transport(host) as transport, open_cluster(config, transport) as member:
+            if name != "b":
+                await member.join(["10.0.0.2:7946"])
+            yield member
+
+    old_subnet = ("10.0.0.0/24",)
+    async with open_at("10.0.0.2", "b"), open_at("10.0.0.1", "a", allowed_networks=old_subnet):
+        async with open_at("10.0.0.3", "z", incarnation=1):
+            await network.run_for(70)
+            network.isolate("10.0.0.3")
+        await network.run_for(20)
+        async with open_at("10.0.1.3", "z", incarnation=100) as z:
+            await network.run_for(60)
+            kind, advice = z.trouble()
+    assert kind == "hard to reach"
+    assert "allowed_networks" in advice

@@ -1,8 +1,9 @@
 """Exclusion: peers keep declaring this member failed, although it reaches them and refutes that.
 
 This happens when the advertised address stops leading to the member. Peers do not dial back a
-member that they have reaped, so ``_detector/reachability.py`` can miss it. The result here is only
-reported. It stays out of ``Engine.reached``, which also makes a member change its address.
+member that they have reaped, so ``_detector/reachability.py`` can miss it. A peer whose rules of
+admission refuse the refutation looks the same from here. The result is only reported. It stays out
+of ``Engine.reached``, which also makes a member change its address.
 
 Declarations form a series, and the member is excluded once a series has lasted::
 
@@ -90,5 +91,6 @@ def describe_exclusion(address: Address) -> str:
     return (
         "other members keep declaring this one failed although it reaches them, so they may run its"
         f" jobs too: check that {address} leads to it over UDP and TCP, or set advertise to an"
-        " address that they can reach"
+        " address that they can reach. If they can, check whether their allowed_networks or admit"
+        " hook excludes this member"
     )
