@@ -11,8 +11,8 @@ from tests.runtime.replicas.workers import play_on_hosts
 pytestmark = pytest.mark.long
 
 CAUSE = (
-    "the drain was cut off, and no other member is known to have the state;"
-    " shorten the unfinished work, or raise drain_timeout"
+    "the drain was cut off, and no member that stays is known to have them;"
+    " if the drain ran out of time, shorten the unfinished work or raise drain_timeout"
 )
 
 
@@ -35,7 +35,8 @@ async def begin_leave(process):
 
 @pytest.mark.parametrize("how", ["leave", "block", "error", "skip all"])
 @pytest.mark.parametrize(
-    ("save", "loss"), [(True, "the changes since its last save"), (False, "its state")]
+    ("save", "loss"),
+    [(True, "the changes since its last save"), (False, "the changes that only this member has")],
 )
 def test_the_last_holder_says_what_it_may_lose(how, save, loss):
     history = play(Stop(how), save=save)

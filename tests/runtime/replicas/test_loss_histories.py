@@ -65,7 +65,7 @@ def test_each_lost_write_is_reported_and_no_report_is_false(gossip_seed):
         pytest.param(
             ReplicaHandOver,
             "_describe_risk",
-            "replica 'words' may lose its state",
+            "replica 'words' may lose the changes that only this member has",
             "without a risk",
             id="warns at every cut",
         ),
