@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 import trio
 
-from trio_gossip import ClusterStoppedError, Config
+from trio_gossip import ClusterStoppedError, Config, open_member
 from trio_gossip._runtime.jobs.ranked import RankedCalls
 from trio_gossip._runtime.jobs.reports import REPEATS_NAMED_MAX, REPEATS_SECONDS, Reports
 from trio_gossip.services._jobs.job import JobSpec
@@ -37,6 +37,26 @@ async def test_strangers_that_have_both_migrated_say_so_when_they_meet(gossip_ne
         await trio.sleep(2)
         assert repeats(a, b) > 0
     assert "the job 'migration' has succeeded twice; check its effects" in caplog.text
+
+
+@pytest.mark.long
+async def test_a_store_that_returns_too_late_is_named_as_a_cause(gossip_network, caplog):
+    async def program(name):
+        store = "gossip.db" if name == "a" else None
+        async with open_member(join=["a", "b", "c"], store=store) as member:
+            await member.run_once("migration", trio.sleep, 1)
+            await trio.sleep_forever()
+
+    async with gossip_network.programs(program, *"abc"):
+        await trio.sleep(15)
+        for name in "abc":
+            await gossip_network.terminate(name)
+        for name in "bc":
+            await gossip_network.restart(name)
+        await trio.sleep(60)
+        await gossip_network.restart("a")
+        await trio.sleep(20)
+    assert re.search("'migration' has succeeded twice.* without its latest store", caplog.text)
 
 
 async def test_a_singleton_is_reported_when_its_two_runners_meet(gossip_network, caplog):

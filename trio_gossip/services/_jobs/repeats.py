@@ -8,7 +8,8 @@ A member finds a proof in one of two ways:
 
 A retry, a run by hand, a job that was forgotten, a period that was only announced, and a runner
 that is idle or rests between two attempts are no repeats. No proof compares two members' clocks,
-except through the order of serials.
+except through the order of serials. A run by hand does count if its member has skipped the period
+without knowing that another member ran it, because the skip gives the period a second origin.
 
 There is no proof in these cases, so nothing is reported:
 
