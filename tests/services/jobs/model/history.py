@@ -224,13 +224,28 @@ class History:
         self.rest(0, 15)
         self.start(name)
 
+    def keeps_its_jobs(self, runner):
+        """Return whether a runner is sure to keep its jobs while one standby is silent.
+
+        After a pause of its own, it can use relays for 40 seconds without need. With one peer less,
+        those links can be the majority. The jobs then move, which has to wait for the standby.
+        """
+        if runner.is_old:
+            return False
+        if not runner.program.is_current:  # the previous build moves no job because of relays
+            return True
+        peers = runner.program.board.tables.peers.values()
+        relayed = sum(peer.link.is_relayed for peer in peers)
+        return 2 * relayed <= len(peers) - 1
+
     def pause(self):
         """Pause a worker across a due time. Another one may be stopped before it wakes."""
         world, name, tick = self.world, self.rng.choice(WORKERS), self.works[2]
         process, began, runner = world.processes[name], world.now, self.runner(tick)
+        is_job_staying = name != runner and self.keeps_its_jobs(world.processes[runner])
         process.pause()
         self.rest(2, 40)
-        if name != runner and not world.processes[runner].is_old and not world.loss:
+        if is_job_staying and not world.loss:
             self.ledger.check_on_time(tick, began, world.now, STANDBY_SECONDS)
         stand_in = self.some_runner()
         if is_stopped := stand_in != name and self.rng.random() < 0.5:
