@@ -46,6 +46,8 @@ GAPS = {
     "a crash before the next period": ([*PERIODS, crash("c", 15)], Gap.SIDE_BEHIND),
     "a crash after the next period": ([*PERIODS, crash("c", 25)], None),
     "a third runner": ([*HANDED_OVER, singleton("c", 100, 200)], Gap.TAKEN_OVER),
+    "a late third runner": ([*HANDED_OVER, singleton("c", 101, 200)], Gap.TAKEN_OVER),
+    "a third runner after the winner": ([*OVERLAP, singleton("c", 200, 300)], None),
     "the winner starts again": ([*HANDED_OVER, singleton("b", 100, 200)], None),
     "a recent line": ([*OVERLAP, Line(50, "a", TWO_RUNNERS)], Gap.THROTTLED),
     "an old line": ([*OVERLAP, Line(30, "a", TWO_RUNNERS)], None),

@@ -30,7 +30,7 @@ NEWS_SECONDS = 0.01
 """Seconds within which the end of a run reaches the members on its side."""
 
 HANDOVER_SECONDS = 0.1
-"""Seconds within which a job that is handed over starts on its next runner."""
+"""Seconds within which a claim that reaches two runners ends both their runs."""
 
 
 class Gap(Enum):
@@ -188,12 +188,15 @@ class Verdict:
         return any(first.began <= stop.at <= min(later, default=0) for stop in self._ledger.stops)
 
     def _is_taken_over(self, repeat):
-        runners = {call.member for call in repeat}
-        return any(
-            all(0 <= successor.began - call.ended < HANDOVER_SECONDS for call in repeat)
-            for successor in self._calls[repeat.first.key]
-            if successor.member not in runners
-        )
+        """Return whether both runs have ended together, and a third member has run the job next.
+
+        That member can start much later, because it waits for the answers of suspects.
+        """
+        if abs(repeat.first.ended - repeat.second.ended) >= HANDOVER_SECONDS:
+            return False
+        ended = max(call.ended for call in repeat)
+        later = [call for call in self._calls[repeat.first.key] if call.began >= ended]
+        return bool(later) and later[0].member not in {call.member for call in repeat}
 
     def _is_throttled(self, call, repeat):
         """Return whether a runner could not log the job again when the repeat came to its end."""
