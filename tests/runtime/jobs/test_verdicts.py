@@ -37,6 +37,7 @@ def judge(*events):
 OVERLAP = singleton("a", 0, 100), singleton("b", 90, 200)
 HANDED_OVER = singleton("a", 0, 100), singleton("b", 90, 100)
 PERIODS = period("a", 10), period("b", 10), period("a", 20)
+OVERTAKEN = period("a", 10), Call("job", Kind.PERIODIC, "b", 10, 16, 23), period("a", 20)
 GAPS = {
     "both still run": ([singleton("a", 0, math.inf), singleton("b", 9, math.inf)], Gap.NOT_MET),
     "one still runs": ([singleton("a", 0, 100), singleton("b", 90, math.inf)], None),
@@ -45,6 +46,9 @@ GAPS = {
     "a crash after a success": ([migration("a", 0, 5), migration("b", 7, 9), crash("a", 6)], None),
     "a crash before the next period": ([*PERIODS, crash("c", 15)], Gap.SIDE_BEHIND),
     "a crash after the next period": ([*PERIODS, crash("c", 25)], None),
+    "a crash in the next period": ([*PERIODS, crash("a", 20.5)], None),
+    "a late runner": (OVERTAKEN, None),
+    "a late runner and a crash": ([*OVERTAKEN, crash("a", 20.5)], Gap.NEXT_RUN_LOST),
     "a third runner": ([*HANDED_OVER, singleton("c", 100, 200)], Gap.TAKEN_OVER),
     "a late third runner": ([*HANDED_OVER, singleton("c", 101, 200)], Gap.TAKEN_OVER),
     "a third runner after the winner": ([*OVERLAP, singleton("c", 200, 300)], None),

@@ -39,6 +39,7 @@ class Gap(Enum):
     NOT_MET = "the two runners have not met yet"
     RUN_LOST = "one run ended with its process before the sides met, and left no record"
     SIDE_BEHIND = "a stop kept one side from the next period, and a record has only the latest"
+    NEXT_RUN_LOST = "one side's record has moved on to a period whose run ended with its process"
     TAKEN_OVER = "both runners gave a singleton to a third member before they heard of each other"
     THROTTLED = "a runner had just named the job for an earlier repeat, and the log holds back"
 
@@ -165,6 +166,8 @@ class Verdict:
             return Gap.RUN_LOST
         if kind is Kind.PERIODIC and self._is_side_behind(repeat):
             return Gap.SIDE_BEHIND
+        if kind is Kind.PERIODIC and self._is_next_run_lost(repeat):
+            return Gap.NEXT_RUN_LOST
         if kind is Kind.SINGLETON and self._is_taken_over(repeat):
             return Gap.TAKEN_OVER
         if any(self._is_throttled(call, repeat) for call in repeat):
@@ -175,11 +178,20 @@ class Verdict:
         calls = repeat
         if repeat.first.kind is Kind.SINGLETON:  # the run that has outlasted the other is no loss
             calls = [min(repeat, key=lambda call: call.ended)]
+        return any(map(self._has_ended_with_process, calls))
+
+    def _has_ended_with_process(self, call):
         return any(
             stop.member == call.member and call.began <= stop.at <= call.ended + NEWS_SECONDS
             for stop in self._ledger.stops
-            for call in calls
         )
+
+    def _is_next_run_lost(self, repeat):
+        """Return whether the next period was cut off while a late runner was still at this one."""
+        first = repeat.first
+        later = [call for call in self._calls[first.key] if call.period > first.period]
+        is_overtaken = bool(later) and later[0].began < repeat.second.ended
+        return is_overtaken and self._has_ended_with_process(later[0])
 
     def _is_side_behind(self, repeat):
         """Return whether a process was stopped between a period and the next that has run."""
