@@ -147,6 +147,8 @@ class Stops:
     def _start_calls(self, nursery, client, name, stop):
         last = 1.5 * DRAIN_SECONDS if stop.hangs else self._rng.choice([1, 1, 6])
         delays = [self._rng.uniform(0, last) for _ in range(self._writes)]
+        if delays and stop.how.startswith("skip"):
+            delays.append(0)  # an early cut can come before all the other writes
         if stop.hangs:
             # One write is answered just before the cut, which the next periodic save would miss.
             delays += [0.5 + DRAIN_SECONDS - 0.1, 1000]

@@ -227,8 +227,8 @@ class History:
     def keeps_its_jobs(self, runner):
         """Return whether a runner is sure to keep its jobs while one standby is silent.
 
-        After a pause of its own, it can use relays for 40 seconds without need. With one peer less,
-        those links can be the majority. The jobs then move, which has to wait for the standby.
+        After a pause or a fault of its links, it can use relays for 40 seconds without need. With
+        one peer less, those links can be the majority. The jobs then move, and wait for that peer.
         """
         if runner.is_old:
             return False
