@@ -27,6 +27,7 @@ from trio_gossip.codec._services import FEATURES_SHIFT, RELEASES, release_of
         (0xFFBDF0, 1, "0.15"),
         (0x1FFBDF0, 1, "0.16"),
         (0x3FFBDF0, 1, "0.17"),
+        (0x7FFBDF0, 1, "0.18"),
         (RELEASES[0][1] << 1, 1, f"after {RELEASES[0][0]}"),
     ],
 )
