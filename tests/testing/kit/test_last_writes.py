@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.testing.kit.test_story import story
+from tests.testing.kit.test_story import forever, story
+from trio_gossip import open_member
 
 pytestmark = pytest.mark.long
 
@@ -101,3 +102,20 @@ async def test_a_successor_saves_a_write_by_restoring_it_but_not_by_repeating_it
         await gossip_network.run_for(10)
         assert keys_of(a).get("key") == b"1"
     assert deaths(gossip_network) == [f"{LOST if store is None else ARRIVES} {key}"]
+
+
+@pytest.mark.parametrize("keys_of", [seen, lambda member: member.shared])
+async def test_a_write_that_only_the_successor_has_is_still_lost(gossip_network, keys_of):
+    async def main(_name):
+        async with open_member(join=["a"], store="gossip.db"):
+            await forever()
+
+    async with gossip_network.programs(main, "a", "b") as (_, b):
+        await gossip_network.wait_agreed()
+        gossip_network.isolate("b")
+        keys_of(b).set("key", b"1")
+        await gossip_network.run_for(3)
+        successor = await gossip_network.restart("b")
+        await gossip_network.run_for(1)
+        assert keys_of(successor).get("key") == b"1"
+        assert deaths(gossip_network)[0].startswith(LOST)
