@@ -1,11 +1,12 @@
 """Tests of the work distributor: three members in one process, in virtual time."""
 
-import random
 from functools import partial
 
 import pytest
 import trio
 from work_distributor import CarefulDistributor, Distributor, MajorityDistributor
+
+from trio_gossip import open_member
 
 KEYS = [f"key-{number}" for number in range(6)]
 
@@ -84,27 +85,21 @@ async def test_a_short_outage_gives_no_key_to_two_members(gossip_network, ledger
     assert all(len(names) == 1 for names in ledger.workers.values())
 
 
-async def test_nothing_gives_a_key_to_two_members(gossip_network, ledger, nursery):
-    rng = random.Random(gossip_network.seed)
-    for _ in range(5):
-        member = rng.choice("abc")
-        kind = rng.choice(["alone", "deaf", "lossy", "restarted"])
-        if kind == "restarted":
-            await gossip_network.crash(member)
-            await ledger.watch(rng.uniform(0, 90))
-            nursery.start_soon(ledger.follow, await gossip_network.restart(member))
-        else:
-            if kind == "alone":
-                fault = gossip_network.isolate(member)
-            elif kind == "deaf":
-                fault = gossip_network.lossy(1.0, target=member)
-            else:
-                fault = gossip_network.lossy(0.3)
-            with fault:
-                await ledger.watch(rng.uniform(0, 90))
-        await ledger.watch(rng.uniform(0, 90))
-    await ledger.watch(120)
-    assert all(len(names) == 1 for names in ledger.workers.values())
+async def test_nothing_gives_a_key_to_two_members(gossip_network, distributor):
+    ledger = Ledger(gossip_network, distributor)
+
+    async def main(name):
+        async with open_member(name, join=["a", "b", "c"]) as cluster:
+            await ledger.follow(cluster)
+
+    async with gossip_network.programs(main, "a", "b", "c"):
+        await ledger.watch(90)
+        # Constant faults would keep every new owner waiting, and idle keys cannot clash.
+        for _ in range(4):
+            async with gossip_network.random_faults("crash", "partition", "lossy"):
+                await ledger.watch(60)
+            await ledger.watch(90)
+            assert all(len(names) == 1 for names in ledger.workers.values())
 
 
 async def test_a_member_that_sleeps_too_long_still_gives_its_keys_to_two(gossip_network, ledger):

@@ -39,6 +39,13 @@ def test_the_example_fails_with_a_story_if_the_call_is_not_repeated(tmp_path):
     assert "client loses its call of 'count' on worker-2" in done.stdout
 
 
+def test_the_partition_that_is_placed_by_hand_passes(tmp_path):
+    blocks = code_blocks((DOCS / "testing/kit.md").read_text(), "python")
+    (test,) = [block for block in blocks if "test_a_partition_is_detected" in block]
+    done = run_pytest(tmp_path, test, ["-q", "--gossip-seeds=20"])
+    assert done.stdout.splitlines()[-1].startswith("20 passed")
+
+
 TEST_ON_TWO_WORKERS = """
 import os
 import time
@@ -68,7 +75,7 @@ def test_the_member_is_alone():
 
 @pytest.mark.sockets
 def test_the_snippet_gives_each_worker_of_xdist_its_own_cluster(tmp_path):
-    (snippet,) = code_blocks((DOCS / "testing/index.md").read_text(), "python")
+    _, snippet = code_blocks((DOCS / "testing/index.md").read_text(), "python")
     (tmp_path / "conftest.py").write_text(snippet)
     done = run_pytest(tmp_path, TEST_ON_TWO_WORKERS, ["-n2", "--dist=each"])
     assert "2 passed" in done.stdout

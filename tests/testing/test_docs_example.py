@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import sys
 from importlib import import_module
+from itertools import pairwise
 from types import ModuleType
 
 import pytest
@@ -12,9 +13,7 @@ from hypothesis import HealthCheck, Phase, settings
 from hypothesis.stateful import run_state_machine_as_test
 
 from tests.project.files import ROOT, project_files
-from tests.tiers import first_in_ci, only_in_ci
-
-SEED_SHOWN = 3
+from tests.tiers import first_in_ci, slow
 
 
 def load() -> ModuleType:
@@ -35,29 +34,123 @@ def shown(name: str) -> str:
     return (ROOT / "docs" / "testing" / "output" / f"{name}.txt").read_text()
 
 
+def last_line(output: str) -> str:
+    return output.splitlines()[-1]
+
+
+def notes_and_faults(name: str) -> list[list[str]]:
+    """Return the words of each line that the page shows of a story, from the member on."""
+    return [line.split() for line in re.findall(r"(?m)^ +[\d.]+ (?:fault|note) (.+)", shown(name))]
+
+
+# -- the walkthrough --------------------------------------------------------------------
+
+
 @pytest.mark.long
-def test_the_fixed_example_passes_all_of_its_tests():
-    assert "5 passed" in outputs.tests("CAREFUL").splitlines()
+@pytest.mark.parametrize("name", outputs.BUGS)
+def test_the_command_in_a_report_of_the_walkthrough_replays_that_report(name: str):
+    command = last_line(shown(name)).removeprefix("to replay: ")
+    output = outputs.run_pytest(outputs.box_office(outputs.BUGS[name]), command)
+    _result_of_shrinking, _, report = shown(name).partition("\n")
+    assert outputs.excerpt(output, outputs.STORY_LINES) == report, REGENERATE
 
 
 @pytest.mark.slow
-def test_the_fixed_example_passes_with_a_hundred_seeds():
-    assert "500 passed" in outputs.tests("CAREFUL", "--gossip-seeds=100").splitlines()
+@pytest.mark.parametrize("name", outputs.BUGS)
+def test_the_search_of_the_walkthrough_finds_and_shrinks_the_bug(name: str):
+    assert outputs.search(outputs.BUGS[name]) == shown(name), REGENERATE
+
+
+def test_the_first_report_ends_with_a_write_that_has_no_read():
+    *_, before, last = notes_and_faults("first_bug")
+    assert "was sold twice" in shown("first_bug")
+    assert last[1] == "writes"
+    assert before[1] != "reads"
+
+
+def test_in_the_second_report_a_member_resumes_and_writes_an_old_number():
+    lines = notes_and_faults("second_bug")
+    writes = [line for line in lines if line[1] == "writes"]
+    (late,) = [later for earlier, later in pairwise(writes) if int(later[2]) < int(earlier[2])]
+    assert "was sold twice" in shown("second_bug")
+    assert [late[0], "resume"] in lines[: lines.index(late)]
 
 
 @pytest.mark.long
-def test_the_majority_version_of_the_example_passes_the_partition_test():
-    output = outputs.tests("MAJORITY", "-k", "in_a_partition")
-    assert "1 passed, 4 deselected" in output.splitlines()
+def test_the_first_regression_test_fails_without_its_fix():
+    output = outputs.run_pytest(outputs.box_office("Office"), "pytest -k returns")
+    assert "assert 2 == 3" in output
 
 
-def test_some_seeds_show_the_race_and_the_page_replays_one_of_them():
-    failing = re.findall(r"^FAILED .+\[seed=(\d+)\]", shown("seeds"), re.MULTILINE)
-    assert 0 < len(failing) < 20
-    assert failing[0] == str(SEED_SHOWN)
-    assert "0" not in failing, "the page says that the default seed passes"
-    assert shown("replay").count(f"--gossip-seed={SEED_SHOWN}") == 1
-    assert f"seed {SEED_SHOWN}; to reproduce" in shown("replay")
+@pytest.mark.long
+def test_the_first_fix_passes_its_regression_test_but_not_the_second():
+    output = outputs.run_pytest(outputs.box_office("RereadingOffice"), "pytest -k 'not twice'")
+    assert "assert 3 == 4" in output
+    assert last_line(output).startswith("1 failed, 1 passed")
+
+
+@pytest.mark.slow
+def test_the_fixed_box_office_passes_with_a_hundred_seeds():
+    output = outputs.run_pytest(outputs.box_office("CarefulOffice"), "pytest --gossip-seeds=100")
+    assert last_line(output) == "300 passed"
+
+
+# -- the logins -------------------------------------------------------------------------
+
+WITHOUT_FLUSH = outputs.example("test_logins.py", "    await sessions.flush(timeout=5)\n", "")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seeds", [2, slow(30)])
+def test_the_logins_pass(seeds: int):
+    output = outputs.run_pytest(outputs.example("test_logins.py"), f"pytest --gossip-seeds={seeds}")
+    assert last_line(output) == f"{2 * seeds} passed"
+
+
+@pytest.mark.long
+def test_without_the_flush_a_random_crash_loses_a_login():
+    output = outputs.run_pytest(WITHOUT_FLUSH, "pytest -k confirmed -x --gossip-seeds=30")
+    lost = re.search(r"AssertionError: assert \[('user-\d+')", output)[1]
+    assert re.search(rf"dies before any peer has its change of .*{lost}", output)
+
+
+@pytest.mark.long
+def test_a_power_cut_reveals_the_missing_flush_that_a_crash_hides():
+    test = WITHOUT_FLUSH["test_logins.py"]
+    only_crash = test.replace('gossip_network.isolate("a")', "")
+    files = {"test_cut.py": test, "test_crash.py": only_crash}
+    output = outputs.run_pytest(files, "pytest -k power_cut")
+    assert re.findall(r"(?m)^FAILED (\w+)", output) == ["test_cut"]
+    assert last_line(output).startswith("1 failed, 1 passed")
+
+
+# -- the work distributor ---------------------------------------------------------------
+
+
+def run_distributor(version: str, options: str) -> str:
+    tests = outputs.example("test_work_distributor.py", "return CAREFUL", f"return {version}")
+    return outputs.run_pytest(outputs.example("work_distributor.py") | tests, f"pytest {options}")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seeds", [1, slow(100)])
+def test_the_careful_distributor_passes_all_of_its_tests(seeds: int):
+    assert last_line(run_distributor("CAREFUL", f"--gossip-seeds={seeds}")) == f"{5 * seeds} passed"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("version", "result"), [("MAJORITY", "passed"), slow("FIRST", "failed")])
+def test_the_distributor_needs_a_majority_to_pass_the_partition_test(version: str, result: str):
+    assert last_line(run_distributor(version, "-k in_a_partition")) == f"1 {result}, 4 deselected"
+
+
+@pytest.mark.slow
+def test_only_some_seeds_show_the_race_of_the_majority_version():
+    output = run_distributor("MAJORITY", "-k short_outage --gossip-seeds=20")
+    assert re.fullmatch(r"\d+ failed, \d+ passed, 80 deselected", last_line(output))
+
+
+# -- other output -----------------------------------------------------------------------
 
 
 @pytest.mark.long
@@ -67,10 +160,8 @@ def test_the_documented_program_output_is_current(name: str):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", only_in_ci(["partition", "replay", "story"], list(outputs.TESTS)))
-def test_the_documented_pytest_output_is_current(name: str):
-    version, *arguments = outputs.TESTS[name]
-    assert shown(name) == outputs.tests(version, *arguments), REGENERATE
+def test_the_documented_story_is_current():
+    assert shown("story") == outputs.story(), REGENERATE
 
 
 @pytest.mark.long
@@ -78,7 +169,7 @@ def test_every_stored_output_is_included_in_a_page():
     folder = ROOT / "docs" / "testing"
     pages = "".join(path.read_text() for path in project_files(ROOT / "docs", ".md"))
     kept = {path.stem for path in project_files(folder / "output")}
-    assert kept == {*outputs.PROGRAMS, *outputs.TESTS}
+    assert kept == {*outputs.PROGRAMS, *outputs.BUGS, "story"}
     assert kept == set(re.findall(r"output/(\w+)\.txt", pages))
 
 
@@ -105,3 +196,15 @@ def test_hypothesis_finds_two_leaders():
     )
     with pytest.raises(AssertionError, match="lead"):
         run_state_machine_as_test(machine, settings=short)
+
+
+@pytest.mark.long
+async def test_a_write_survives_a_partition(gossip_network):
+    async with gossip_network.clusters("a", "b", "c") as (a, b, c):
+        gossip_network.partition({"a"}, {"b", "c"})
+        await b.wait_member("a", state="failed")
+        c.shared.set_json("beta", True)
+        gossip_network.heal()
+        with a.shared.changes("beta") as changes:
+            await anext(changes)
+        assert a.shared.get_json("beta") is True
