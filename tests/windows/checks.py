@@ -24,6 +24,7 @@ import trio
 
 from tests.cli import processes
 from tests.cli.processes import ANY_PORT, ROOT, Running, assert_refused, environment
+from tests.project.readme import fixed_test
 
 WINDOWS = ("wine64", os.environ.get("WINDOWS_PYTHON", ""), "-u")
 LINUX = (sys.executable, "-u")
@@ -31,7 +32,7 @@ CLI = ("-m", "trio_gossip")
 PATIENCE = 300
 """Seconds to wait for a line or an exit. On a busy machine, a start under Wine takes a minute."""
 
-_, MEMBER, TEST = re.findall(r"```python\n(.+?)```", (ROOT / "README.md").read_text(), re.DOTALL)
+_, MEMBER, _ = re.findall(r"```python\n(.+?)```", (ROOT / "README.md").read_text(), re.DOTALL)
 
 
 @pytest.fixture(autouse=True)
@@ -100,8 +101,8 @@ async def test_the_portable_tests(monkeypatch):
 
 
 async def test_the_readme_test():
-    Path("test_partition.py").write_text(TEST)
-    await output_of("-m", "pytest", "test_partition.py")
+    Path("test_orders.py").write_text(fixed_test())
+    await output_of("-m", "pytest", "test_orders.py")
 
 
 async def test_the_readme_program_sees_a_crash_and_leaves_at_ctrl_c(start):

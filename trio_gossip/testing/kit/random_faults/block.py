@@ -243,17 +243,15 @@ class RandomFaults:
 
     @contextmanager
     def _recording(self, plan: Plan, action: str, moment: str) -> Generator[None]:
-        """Add a fault to the report, and correct its duration if the block cuts it short."""
+        """Add a fault to the report, and correct its duration if :meth:`finish` cuts it short."""
         injected = self._network._drawn.injected
         index = len(injected)
         began = trio.current_time()
         injected.append(DrawnFault(plan.number, began, f"{action} for {plan.seconds:g} s", moment))
-        try:
-            yield
-        finally:
-            if trio.current_time() < began + plan.seconds:
-                text = f"{action} until the end of the block"
-                injected[index] = attrs.evolve(injected[index], action=text)
+        yield
+        if trio.current_time() < began + plan.seconds:
+            text = f"{action} until the end of the block"
+            injected[index] = attrs.evolve(injected[index], action=text)
 
     async def _see_through(
         self, plan: Plan, outage: Outage, stops: list[Stop], undo: ExitStack
