@@ -207,7 +207,7 @@ def test_interrupt():
 def test_a_failure_without_random_faults_is_not_shrunk(pytester):
     pytester.makepyfile(test_it="def test_it(gossip_network): assert False")
     result = run(pytester, "--gossip-shrink")
-    result.stdout.fnmatch_lines(["nothing to shrink: no test has failed after a random fault"])
+    result.stdout.fnmatch_lines(["nothing to shrink: no test has failed after a random fault *"])
 
 
 @pytest.mark.parametrize("text", ["", "1,", "-1", "all"])

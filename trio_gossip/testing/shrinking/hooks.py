@@ -84,7 +84,10 @@ class Shrinker:
             terminalreporter.section(f"shrunk: {test}")
             terminalreporter.line(conclusion)
         if not self._failures:
-            terminalreporter.line("nothing to shrink: no test has failed after a random fault")
+            terminalreporter.line(
+                "nothing to shrink: no test has failed after a random fault of gossip_network."
+                " An error in a fixture is not shrunk"
+            )
 
 
 def _effort(failure: Failure) -> tuple[int, int]:

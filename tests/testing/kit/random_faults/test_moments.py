@@ -14,7 +14,7 @@ from tests.testing.kit.random_faults.programs import (
     ticking,
 )
 from tests.testing.kit.random_faults.scripted import plan, script
-from trio_gossip import open_member
+from trio_gossip import current_job, open_member
 from trio_gossip.testing import AsyncioNetwork, GossipNetwork
 
 pytestmark = pytest.mark.long
@@ -275,3 +275,36 @@ def test_thirty_seeds_find_a_lost_answer_in_two_milliseconds():
         return len(charges) > len(set(charges))
 
     assert any(map(charges_twice, range(30)))
+
+
+def test_the_report_says_that_a_crash_has_ended_a_pause(monkeypatch):
+    script(monkeypatch, plan("pause", seconds=5), plan("crash", on_top=True))
+    network = GossipNetwork()
+    run_programs(network, idle, 12)
+    pause, crash = (fault.action for fault in network._drawn.injected)
+    assert "(which ends the pause or hang)" in crash
+    assert "which ends" not in pause
+
+
+def test_the_calendar_skips_no_day_during_a_pause(monkeypatch):
+    script(monkeypatch, plan("pause", seconds=2.5), at=["finishes"])
+    network = GossipNetwork()
+    periods = []
+
+    async def report():
+        periods.append(current_job().period)
+
+    async def main(name):
+        async with open_member(name, join=NAMES) as cluster:
+            cluster.add_cron("report", "30 2 * * *", report)
+            await trio.sleep_forever()
+
+    async def play():
+        async with network.programs(main, *NAMES):
+            await network.run_for(5)
+            async with network.random_faults():
+                await network.run_calendar(4 * 86400)
+
+    network.run(play)
+    assert network.injected["pause"] == 1
+    assert len(periods) == 4

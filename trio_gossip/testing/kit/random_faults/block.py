@@ -94,6 +94,8 @@ class RandomFaults:
         if story.listener is not None:
             raise RuntimeError("another block of random_faults() is running: use one at a time")
         story.listener = self._hear
+        calendar = self._network._calendar
+        calendar.has_random_fault = self._outages.is_any_in_force
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._inject_faults, nursery)
@@ -103,6 +105,7 @@ class RandomFaults:
             raise_unwrapped(group)
         finally:
             story.listener = None
+            calendar.has_random_fault = lambda: False
 
     async def finish(self) -> None:
         """End all faults, and wait until the members have recovered."""

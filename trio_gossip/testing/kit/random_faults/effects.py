@@ -27,10 +27,13 @@ if TYPE_CHECKING:
 def disturb(network: ProgramNetwork, plan: Plan, victims: list[str], undo: ExitStack) -> str:
     """Start a fault that ``undo`` ends, and return its description. A stop is only described."""
     if plan.kind not in OF_HOSTS:
+        # A crash ends a pause, whose own line in the report has only its planned duration.
+        is_frozen = any(network._phase(name) is Phase.FROZEN for name in victims)
         if plan.kind not in STOPS:
             for name in victims:
                 undo.enter_context(_freezing(network, name, is_hang=plan.kind == "hang"))
-        return f"{plan.kind} {', '.join(victims)}"
+        remark = " (which ends the pause or hang)" if is_frozen else ""
+        return f"{plan.kind} {', '.join(victims)}{remark}"
 
     rng = random.Random(plan.seed)
     hosts = list(dict.fromkeys(map(network._host, victims)))

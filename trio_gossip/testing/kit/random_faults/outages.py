@@ -74,6 +74,10 @@ class Outages:
             for other in process.met:
                 self._met.update([(name, other), (other, name)])
 
+    def is_any_in_force(self) -> bool:
+        """Return whether some fault has not ended."""
+        return not all(outage.ended.is_set() for outage in self.open)
+
     # -- whom a fault may hit -----------------------------------------------------------
 
     def may_hit(self, name: str, kind: FaultKind, together_with: Collection[str] = ()) -> bool:
