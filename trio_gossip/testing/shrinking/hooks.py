@@ -11,6 +11,7 @@ import pytest
 from trio_gossip.testing.shrinking.failure import FAILURE_ATTRIBUTE, Failure
 from trio_gossip.testing.shrinking.investigation import Investigation
 from trio_gossip.testing.shrinking.replayer import Replayer
+from trio_gossip.testing.timeline.files import write_page
 
 
 class Shrinker:
@@ -66,10 +67,14 @@ class Shrinker:
         investigation = Investigation(failure, replayer.replay, self._show)
         try:
             self._show(f"\nshrinking {failure.test} with seed {failure.seed}")
-            return investigation.run()
+            conclusion = investigation.run()
         except KeyboardInterrupt:
             self._is_interrupted = True
-            return investigation.conclude_early()
+            conclusion = investigation.conclude_early()
+        smallest = investigation.smallest
+        if smallest.page and (problem := write_page(smallest.timeline, smallest.page)):
+            return conclusion.replace(smallest.timeline, problem)
+        return conclusion
 
     def _show(self, line: str) -> None:
         reporter: Any = self._config.pluginmanager.get_plugin("terminalreporter")

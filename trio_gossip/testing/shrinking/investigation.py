@@ -30,6 +30,9 @@ class Investigation:
         first: The failure, which has at least one fault.
         replay: Runs the test with only some faults, or with None, as it ran at first.
         show: Prints a line of progress.
+
+    Attributes:
+        smallest: The failure with the fewest faults so far.
     """
 
     def __init__(
@@ -42,7 +45,7 @@ class Investigation:
         self._replay = replay
         self._show = show
         self._replays = 0
-        self._smallest = first
+        self.smallest = first
         self._remaining: Numbers = tuple(first.faults)
         self._outcomes: dict[Numbers, Outcome] = {}
 
@@ -60,7 +63,7 @@ class Investigation:
 
         fewest(self._remaining, self._still_fails)
         doubts = self._describe_doubts()
-        if self._smallest is not self._first:
+        if self.smallest is not self._first:
             # Among many replays, a test that fails by chance soon does so with any faults.
             again = self._try(self._remaining)
             if isinstance(again, Unknown):
@@ -68,12 +71,12 @@ class Investigation:
             elif not self._is_same(again):
                 text = f"the failure does not always replay: the test also {self._describe(again)}."
                 doubts += [text, _UNREPEATABLE]
-        return "\n".join([self._describe_smallest(), *doubts, self._smallest.report])
+        return "\n".join([self._describe_smallest(), *doubts, self.smallest.report])
 
     def conclude_early(self) -> str:
         """Return what is known after :meth:`run` was interrupted."""
         text = f"shrinking was interrupted; so far, {self._describe_smallest()}"
-        return "\n".join([text, *self._describe_doubts(), self._smallest.report])
+        return "\n".join([text, *self._describe_doubts(), self.smallest.report])
 
     def _still_fails(self, faults: Numbers) -> bool:
         outcome = self._try(faults)
@@ -85,7 +88,7 @@ class Investigation:
         outcome = self._replay(faults)
         self._replays += 1
         if faults is not None and isinstance(outcome, Failure) and self._is_same(outcome):
-            self._smallest = outcome
+            self.smallest = outcome
             self._remaining = faults
         which = "the same faults" if faults is None else _count(len(faults))
         left = f"{len(self._remaining)} of {_count(len(self._first.faults))} left"
@@ -105,7 +108,7 @@ class Investigation:
         return f"fails in another way, with {' and '.join(outcome.errors)}"
 
     def _describe_smallest(self) -> str:
-        left = len(self._smallest.faults)
+        left = len(self.smallest.faults)
         if left == 0:
             return "the test also fails without any random fault"
         if len(self._first.faults) == 1:

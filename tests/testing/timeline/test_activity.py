@@ -1,0 +1,101 @@
+"""What the kit records for a timeline."""
+
+import pytest
+import trio
+
+from tests.testing.kit.on_asyncio import on_asyncio
+from trio_gossip import CallTimeoutError
+from trio_gossip.testing.kit.activity import Arrow, Track
+
+
+def bars(network, track):
+    """Return the places and the label of each bar, and the texts of the rows at its ends."""
+    return [
+        (
+            bar.places and " ".join(sorted(bar.places)),
+            bar.label,
+            bar.last and bar.last.record[4],
+        )
+        for bar in network.trace.activity.bars
+        if bar.track is track
+    ]
+
+
+async def test_a_partition_is_drawn_on_the_smaller_side_until_it_ends(gossip_network):
+    async with gossip_network.clusters("a", "b", "c"):
+        gossip_network.partition({"a", "b"}, {"c"}).end()
+        gossip_network.cut("a", "b")
+        gossip_network.slow(0.1)
+        gossip_network.heal()
+        gossip_network.isolate("b")
+    assert bars(gossip_network, Track.CUT) == [
+        ("c", "partition a b | c", "end of partition a b | c"),
+        ("a b", "cut a -> b", "heal"),
+        ("b", "isolate b", None),
+    ]
+    assert bars(gossip_network, Track.IMPAIRED) == [(None, "slow latency=0.1", None)]
+
+
+async def test_a_wrong_clock_and_a_locked_store_are_bars(gossip_network):
+    async with gossip_network.clusters("a"):
+        for ahead in (5, -5, 0):
+            gossip_network.set_clock("a", ahead)
+        gossip_network.lock_store("a").end()
+    assert bars(gossip_network, Track.IMPAIRED) == [
+        ("a", "clock +5 s", "clock -5 s ahead"),
+        ("a", "clock -5 s", "clock 0 s ahead"),
+        ("a", "lock_store", "end of lock_store a"),
+    ]
+
+
+async def test_a_crash_ends_a_pause_and_a_job_and_lasts_until_the_restart(gossip_network):
+    async with gossip_network.clusters("a") as (a,):
+        a.add_singleton("mail", trio.sleep_forever)
+        await gossip_network.run_for(6)
+        gossip_network.pause("a").end()
+        gossip_network.pause("a")
+        await gossip_network.crash("a")
+        await gossip_network.restart("a")
+        assert bars(gossip_network, Track.FROZEN) == [
+            ("a", "pause", "resume"),
+            ("a", "pause", "crash"),
+        ]
+        assert bars(gossip_network, Track.JOB) == [("a", "'mail'", "crash")]
+        assert bars(gossip_network, Track.STOPPED) == [("a", "crash", "restart")]
+        assert bars(gossip_network, Track.RUNNING) == [("a", "a", "crash"), ("a", "a", None)]
+
+
+async def test_a_run_ends_with_its_line(gossip_network):
+    async with gossip_network.clusters("a") as (a,):
+        await a.run_once("migrate", trio.sleep, 1)
+    assert bars(gossip_network, Track.JOB) == [("a", "'migrate'", "finishes 'migrate'")]
+
+
+@on_asyncio
+async def test_a_hang_is_a_bar(network):
+    async with network.clusters("a"):
+        network.hang("a").end()
+    assert bars(network, Track.FROZEN) == [("a", "hang", "end of hang")]
+
+
+async def test_a_call_and_its_end_are_arrows(gossip_network):
+    async with gossip_network.clusters("a", "b") as (a, b):
+
+        @b.answers("echo")
+        async def echo(question):
+            return question.payload
+
+        await a.ask("b", "echo", b"", timeout=1)
+        with gossip_network.pause("b"), pytest.raises(CallTimeoutError):
+            await a.ask("b", "echo", b"", timeout=0.1)
+    arrows = [row.arrow for row in gossip_network.trace.activity.rows if row.arrow]
+    call = Arrow("a", "b")
+    assert arrows == [call, Arrow("b", "a"), call, Arrow("b", "a", has_failed=True)]
+
+
+def test_a_corrected_line_is_corrected_in_its_row(gossip_network):
+    retell = gossip_network.trace.add_draft(0, "write", "a", "dies with it")
+    gossip_network.trace.add_to_story(0, "note", "a", "later")
+    retell("a peer receives it")
+    texts = [row.record[4] for row in gossip_network.trace.activity.rows]
+    assert texts == ["a peer receives it", "later"]
