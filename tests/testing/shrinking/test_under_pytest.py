@@ -214,3 +214,17 @@ def test_a_failure_without_random_faults_is_not_shrunk(pytester):
 def test_a_bad_list_of_faults_is_refused(pytester, text):
     with pytest.raises(pytest.UsageError, match="--gossip-faults must be numbers such as 3,11"):
         pytester.parseconfigure(f"--gossip-faults={text}")
+
+
+def test_a_failure_is_shrunk_beside_the_plugins_for_timeouts_workers_and_coverage(pytester):
+    options = ["--timeout=100", "-n1", "--cov=.", "--cov-report=term"]
+    for module in "anyio.pytest_plugin", "pytest_timeout", "xdist.plugin", "pytest_cov.plugin":
+        pytest.importorskip(module, reason="needs the dependency group 'servers'")
+        options += ["-p", module]
+    pytester.makepyfile(test_it=RESTARTS.format(mark="anyio").replace("run_for(15)", "run_for(7)"))
+    result = run(pytester, "--gossip-shrink", *options)
+    result.assert_outcomes(failed=1)
+    result.stdout.fnmatch_lines(["test_it.py * 100%"])
+    report = shrunk_report(result)
+    assert report[0].startswith("the test fails with ")
+    assert report[-3] == "the random faults:"
