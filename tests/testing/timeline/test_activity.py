@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from tests.testing.kit.on_asyncio import on_asyncio
-from trio_gossip import CallTimeoutError
+from trio_gossip import CallTimeoutError, open_member
 from trio_gossip.testing.kit.activity import Arrow, Track
 
 
@@ -63,6 +63,24 @@ async def test_a_crash_ends_a_pause_and_a_job_and_lasts_until_the_restart(gossip
         assert bars(gossip_network, Track.JOB) == [("a", "'mail'", "crash")]
         assert bars(gossip_network, Track.STOPPED) == [("a", "crash", "restart")]
         assert bars(gossip_network, Track.RUNNING) == [("a", "a", "crash"), ("a", "a", None)]
+
+
+async def test_two_equal_sides_are_both_marked(gossip_network):
+    async with gossip_network.clusters("a", "b", "c"):
+        gossip_network.partition("a", "b")
+    assert bars(gossip_network, Track.CUT) == [("a b", "partition a | b", None)]
+
+
+async def test_the_bars_of_a_quiet_program_last_until_the_end_of_its_block(gossip_network):
+    async def main(name):
+        async with open_member(name):
+            await trio.sleep_forever()
+
+    async with gossip_network.programs(main, "a"):
+        gossip_network.pause("a")
+        await gossip_network.run_for(60)
+    running, paused = gossip_network.trace.activity.bars
+    assert running.last.record[0] == paused.last.record[0] >= 60
 
 
 async def test_a_run_ends_with_its_line(gossip_network):

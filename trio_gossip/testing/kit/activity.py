@@ -24,7 +24,7 @@ class Track(Enum):
     """A place beside a process's line, with what its bars stand for."""
 
     RUNNING = "running"
-    STOPPED = "crashed or stopped"
+    STOPPED = "stopping or down"
     FROZEN = "paused or hung"
     CUT = "cut off"
     IMPAIRED = "other fault"

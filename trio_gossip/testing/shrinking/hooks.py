@@ -17,8 +17,9 @@ from trio_gossip.testing.timeline.files import write_page
 class Shrinker:
     """The plugin of ``--gossip-shrink``. With pytest-xdist, it runs in the controller."""
 
-    def __init__(self, config: pytest.Config) -> None:
+    def __init__(self, config: pytest.Config, variable: str) -> None:
         self._config = config
+        self._variable = variable
         self._created_at = time.monotonic()
         self._startup_seconds: float | None = None
         self._slowest_setup = 0.0
@@ -63,7 +64,7 @@ class Shrinker:
     def _shrink(self, failure: Failure) -> str:
         before_test = (self._startup_seconds or 0.0) + self._slowest_setup
         seconds = before_test + self._longest_seconds[failure.test]
-        replayer = Replayer(self._config, failure.selector, seconds)
+        replayer = Replayer(self._config, self._variable, failure.selector, seconds)
         investigation = Investigation(failure, replayer.replay, self._show)
         try:
             self._show(f"\nshrinking {failure.test} with seed {failure.seed}")

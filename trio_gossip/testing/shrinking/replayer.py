@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip.testing.kit.report import faults_option
-from trio_gossip.testing.plugin import REPLAY_VARIABLE
 from trio_gossip.testing.shrinking.failure import Unknown
 from trio_gossip.testing.shrinking.inside_replay import Order
 
@@ -41,11 +40,15 @@ class Replayer:
 
     Args:
         config: The configuration of the run in which the test has failed.
+        variable: The environment variable from which a new process reads its order.
         selector: The test, with its seed.
         first_seconds: The real time that pytest took to start, and then to run the test.
     """
 
-    def __init__(self, config: pytest.Config, selector: str, first_seconds: float) -> None:
+    def __init__(
+        self, config: pytest.Config, variable: str, selector: str, first_seconds: float
+    ) -> None:
+        self._variable = variable
         self._config = config
         self._selector = selector
         self._limit = SLOWDOWN_MAX * first_seconds + SPARE_SECONDS
@@ -71,7 +74,7 @@ class Replayer:
                 process = subprocess.run(  # noqa: S603 - the user's own command
                     command,
                     cwd=self._config.invocation_params.dir,
-                    env=os.environ | {REPLAY_VARIABLE: order.to_json()},
+                    env=os.environ | {self._variable: order.to_json()},
                     stdin=subprocess.DEVNULL,
                     stdout=file,
                     stderr=subprocess.STDOUT,

@@ -8,7 +8,8 @@ from typing import Final
 
 from trio_gossip._util.checksum import blake2b
 
-NAME_MAX: Final = 100  # characters of the test's name, because file systems limit a name
+NAME_MAX: Final = 100
+"""Maximum characters of a test's name in its file's name. The rest is cut off."""
 
 
 def path_for(folder: Path, test: str, seed: int, faults: tuple[int, ...] | None) -> Path:

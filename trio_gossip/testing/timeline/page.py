@@ -14,7 +14,8 @@ from trio_gossip.testing.kit.members import MemberNetwork
 from trio_gossip.testing.timeline.overview import draw_overview
 from trio_gossip.testing.timeline.sequence import LANE_WIDTH, ROW_HEIGHT, draw_sequence
 
-ERROR_MAX: Final = 1000  # characters; pytest's report has the rest
+ERROR_MAX: Final = 1000
+"""Maximum characters that the page shows of an error. The rest is cut off."""
 
 _STYLE: Final = f"""
 body {{ font: 14px sans-serif; margin: 16px; color: #222; background: white; width: max-content }}
@@ -45,7 +46,7 @@ def draw_page(network: MemberNetwork, title: str, error: BaseException | None) -
     }
     errors = () if error is None else errors_in(error)
     summary = ["".join(format_exception_only(inner)).strip()[:ERROR_MAX] for inner in errors]
-    summary += ["", *(fault.text for fault in network._drawn.injected)]
+    summary += ["", *(f"fault {fault.text.lstrip()}" for fault in network._drawn.injected)]
     if rows and rows[0].number:
         summary.append(f"The first {rows[0].number} lines of the story are not kept.")
     legend = " ".join(
@@ -58,8 +59,8 @@ def draw_page(network: MemberNetwork, title: str, error: BaseException | None) -
     return (
         f'<!doctype html><html lang="en"><meta charset="utf-8"><title>{escape(title)}</title>'
         f"<style>{_STYLE}</style><h2>{escape(title)}</h2><pre>{text}</pre><p>{legend}</p>"
-        f"{draw_overview(lanes, end)}<p>A click on a bar leads to its line below.</p>"
-        f"{draw_sequence(lanes, rows)}"
+        f"{draw_overview(lanes, end)}<p>A click on a bar leads to its line below."
+        f" There, a dashed arrow is a call that has failed.</p>{draw_sequence(lanes, rows)}"
     )
 
 

@@ -22,15 +22,8 @@ OPEN_ROWS: Final = 30
 DRAWN_MAX: Final = 10_000
 """Maximum number of rows on a page. Those that are farthest from any fault are only counted."""
 
-_OFFSETS: Final = {
-    Track.CUT: -24,
-    Track.IMPAIRED: -15,
-    Track.RUNNING: -1,
-    Track.STOPPED: -4,
-    Track.FROZEN: -4,
-    Track.JOB: 8,
-}
-"""The distance of each track's left edge from the middle of its lane."""
+_OFFSETS: Final = {Track.CUT: -20, Track.IMPAIRED: -11, Track.JOB: 12}
+"""The distance of a track from the middle of its lane. The other tracks are in the middle."""
 
 
 class _Fold(Enum):
@@ -124,8 +117,8 @@ def _columns(times: list[str], shapes: list[str], texts: list[str], lanes: int) 
 
 
 def _draw_bar(bar: Bar, lane: int, top: float, bottom: float) -> str:
-    x = (lane + 0.5) * LANE_WIDTH + _OFFSETS[bar.track]
     width = 2 if bar.track is Track.RUNNING else 8
+    x = (lane + 0.5) * LANE_WIDTH + _OFFSETS.get(bar.track, 0) - width / 2
     return (
         f'<rect class="{bar.track.name}" x="{x}" y="{top}" width="{width}" height="{bottom - top}">'
         f"<title>{escape(bar.label)}</title></rect>"
