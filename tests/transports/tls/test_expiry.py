@@ -1,5 +1,7 @@
 """Tests that expiring certificates are reported early, with their name, date and the remedy."""
 
+from datetime import UTC, datetime, timedelta
+
 import pytest
 import trustme
 from cryptography import x509
@@ -9,7 +11,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, load_pem_priv
 from tests.transports.tls_helpers import CA, Pair, days, latin, named
 from trio_gossip_transports import tls_contexts
 from trio_gossip_transports._tls import expiry
-from trio_gossip_transports._tls.expiry import read_ends
+from trio_gossip_transports._tls.expiry import Expiry, read_ends
 
 DAY = 86_400.0
 
@@ -93,6 +95,47 @@ async def test_a_reload_updates_the_expiry_at_once_without_repeating_the_warning
         assert pair.right.statistics().certificate_ends == {}, (
             "expiry is known only for contexts from tls_contexts"
         )
+
+
+def hours_with_a_warning(watched, clock, caplog, hours):
+    """Let some hours pass, and return after which of them a warning was logged."""
+    found = []
+    for hour in range(1, hours + 1):
+        caplog.clear()
+        clock.now += 3600
+        watched.log_due_warnings()
+        if caplog.messages:
+            found.append(hour)
+    return found
+
+
+@pytest.mark.parametrize(
+    ("lifetime", "hours_left"),
+    [(1, [2, 0]), (3, [24, 6, 0]), (12, [24, 0]), (30, [14 * 24, 24, 0])],
+)
+def test_only_a_short_lived_certificate_gets_a_further_warning_when_overdue(
+    tmp_path, clock, caplog, lifetime, hours_left
+):
+    leaf = CA.issue_cert("a", not_before=days(0), not_after=days(lifetime))
+    clock.now += 60  # beyond the time that has passed since the clock was set
+    watched = Expiry(read_ends(*files(tmp_path, leaf, CA)[::2]))
+    assert bool(caplog.messages) == (lifetime <= 14)
+    hours = hours_with_a_warning(watched, clock, caplog, lifetime * 24)
+    assert [lifetime * 24 - hour for hour in hours] == hours_left
+
+
+def test_renewals_on_time_are_quiet_and_each_late_one_warns(tmp_path, clock, caplog):
+    def for_one_day():
+        since = datetime.fromtimestamp(clock.now, UTC)
+        leaf = CA.issue_cert("a", not_before=since, not_after=since + timedelta(days=1))
+        return read_ends(*files(tmp_path, leaf, CA)[::2])
+
+    watched = Expiry(for_one_day())
+    for renewed_after, expected in ((16, []), (23, [22]), (21, []), (23, [22])):
+        assert hours_with_a_warning(watched, clock, caplog, renewed_after) == expected
+        caplog.clear()
+        watched.replace(for_one_day())
+        assert caplog.messages == []
 
 
 def test_the_authority_expiry_is_the_earliest_in_the_issuing_chain(tmp_path, until):
