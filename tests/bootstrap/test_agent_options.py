@@ -53,6 +53,7 @@ async def test_an_advertised_host_gets_the_bound_port():
         ({"accept_plain": True}, ConfigError, "^accept_plain needs keyring"),
         ({"tls_cert": "a.pem"}, ConfigError, "^TLS needs tls_key and tls_ca"),
         ({"tls_packets": True}, ConfigError, "^tls_packets needs tls_cert"),
+        ({"tls_watch": True}, ConfigError, "^tls_watch needs tls_cert"),
         ({"control": "/nowhere/a.sock"}, ConfigError, "^control /nowhere/a.sock: no such"),
         ({"snapshot": "/nowhere/a"}, ConfigError, "^snapshot /nowhere/a: "),
     ],

@@ -135,6 +135,29 @@ def test_the_agent_accepts_the_kubernetes_pod_options(monkeypatch, secrets, addr
     check_agent(monkeypatch, variables, secrets)
 
 
+@pytest.mark.long
+def test_the_kubernetes_patch_for_tls_watches_the_files_that_it_mounts(monkeypatch, secrets):
+    patch = yaml.safe_load(text("tls/agents.yaml"))["spec"]["template"]["spec"]
+    (container,) = patch["containers"]
+    (mount,) = container["volumeMounts"]
+    (volume,) = patch["volumes"]
+    from_secret, from_map = volume["projected"]["sources"]
+    _, certificate = (each["spec"] for each in yaml.safe_load_all(text("tls/certificate.yaml")))
+    assert container["name"] == pod()["containers"][0]["name"]
+    assert "subPath" not in mount
+    assert from_secret["secret"]["name"] == certificate["secretName"]
+    replicas = kubernetes()["StatefulSet"]["spec"]["replicas"]
+    assert certificate["dnsNames"] == [f"gossip-{number}" for number in range(replicas)]
+
+    files = write_member(secrets, *certificate["dnsNames"])
+    sources = {"tls.crt": files.certificate, "tls.key": files.key, "ca.pem": files.ca}
+    items = from_secret["secret"]["items"] + from_map["configMap"]["items"]
+    mounted = {f"{mount['mountPath']}/{item['path']}": sources[item["key"]] for item in items}
+    added = {each["name"]: mounted.get(each["value"], each["value"]) for each in container["env"]}
+    assert added["TRIO_GOSSIP_TLS_WATCH"] == "true"
+    check_agent(monkeypatch, variables_of_the_pod() | added, secrets)
+
+
 @pytest.mark.parametrize("name", ["a", "b", "c"])
 def test_the_agent_accepts_the_compose_service_options(monkeypatch, tmp_path, name):
     variables = variables_of_compose(name)

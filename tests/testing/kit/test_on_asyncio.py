@@ -380,6 +380,7 @@ async def test_a_pause_during_a_plain_route_takes_no_real_time(network):
 @on_asyncio
 async def test_only_the_port_of_the_network_arguments_is_used(network):
     options = {"keyring": "missing.keys", "tls_cert": "missing.pem", "join": ["a:7000"]}
+    options["tls_watch"] = True
     async with (
         open_member("a", "127.0.0.1:7000", label="x", **options),
         open_member("b", "127.0.0.1:0", label="y", **options) as b,

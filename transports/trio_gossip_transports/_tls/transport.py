@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final, Literal
 
 import attrs
@@ -22,7 +23,7 @@ from trio_gossip_transports._tls.packets.pool import PacketPool, TLSPacketStatis
 
 if TYPE_CHECKING:
     import ssl
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable, Generator, Mapping
 
     from trio_gossip._model.addresses import Address
     from trio_gossip_transports._tls.stream import TLSStream
@@ -123,6 +124,7 @@ class TLSTransport(TransportWrapper[TLSStatistics]):
         self._require_name = as_boolean("require_name", require_name)
         self._opened = 0
         self._reloads = 0
+        self._running_handshakes = 0
         self._dial_faults: dict[str, int] = {}
         self._accept_faults: dict[str, int] = {}
         self._throttle = LogThrottle(LOG_INTERVAL_SECONDS)
@@ -148,6 +150,19 @@ class TLSTransport(TransportWrapper[TLSStatistics]):
         if self._pool is not None:
             server_context.set_alpn_protocols(self._alpn_protocols)
             self._pool.renew()
+
+    @property
+    def _is_in_handshake(self) -> bool:
+        """Return whether a handshake is running in either direction, which a reload would fail."""
+        return self._running_handshakes > 0
+
+    @contextmanager
+    def _counting_handshake(self) -> Generator[None]:
+        self._running_handshakes += 1
+        try:
+            yield
+        finally:
+            self._running_handshakes -= 1
 
     def certificate_warnings(self) -> list[str]:
         """Return a warning for each of our certificates that is expired or has under 14 days left.
@@ -238,14 +253,15 @@ class TLSTransport(TransportWrapper[TLSStatistics]):
         self._expiry.log_due_warnings()
         context = self._client_context
         try:
-            stream = await perform_handshake(
-                inner,
-                context,
-                accepted=False,
-                wanted=peer_name,
-                require_name=self._require_name,
-                protocols=protocols,
-            )
+            with self._counting_handshake():
+                stream = await perform_handshake(
+                    inner,
+                    context,
+                    accepted=False,
+                    wanted=peer_name,
+                    require_name=self._require_name,
+                    protocols=protocols,
+                )
             await _end_if(stream, replaced=context is not self._client_context)
         except HandshakeError as error:
             _count(self._dial_faults, error)
@@ -264,13 +280,14 @@ class TLSTransport(TransportWrapper[TLSStatistics]):
     async def _secure_accepted(self, inner: trio.abc.Stream) -> TLSStream:
         self._expiry.log_due_warnings()
         context = self._server_context
-        stream = await perform_handshake(
-            inner,
-            context,
-            accepted=True,
-            require_name=self._require_name,
-            protocols=self._alpn_protocols,
-        )
+        with self._counting_handshake():
+            stream = await perform_handshake(
+                inner,
+                context,
+                accepted=True,
+                require_name=self._require_name,
+                protocols=self._alpn_protocols,
+            )
         await _end_if(stream, replaced=context is not self._server_context)
         return stream
 
