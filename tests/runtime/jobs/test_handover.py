@@ -1,5 +1,6 @@
 """A job that moves between two members: its last writes, its returns and its triggers."""
 
+import math
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -128,6 +129,26 @@ async def test_jobs_that_move_together_share_their_exchanges(monkeypatch, autoju
         for _ in range(5):
             nursery.start_soon(flusher.flush, lambda: ["b"])
     assert exchange.await_count == 1
+
+
+@pytest.mark.parametrize(
+    ("count", "silent", "is_for_all", "is_confirmed"),
+    [(2, "1", False, True), (2, "1", True, False), (30, None, True, True)],
+    ids=["a second successor is silent", "a waiting member is silent", "many healthy members"],
+)
+async def test_a_flush_for_all_fails_for_a_silent_member_but_not_for_a_late_turn(
+    monkeypatch, autojump_clock, count, silent, is_for_all, is_confirmed
+):
+    async def hand_over(_host, name, _pauses, limiter):
+        if name != "0":  # the first always counts, and the order of the turns is random
+            async with limiter:
+                await trio.sleep(math.inf if name == silent else 0.3 * writes.FLUSH_SECONDS)
+        return True
+
+    monkeypatch.setattr(writes, "hand_writes_to", hand_over)
+    flusher = writes.HandoverWrites(Mock(), Mock())
+    names = [str(number) for number in range(count)]
+    assert await flusher.flush(lambda: names, is_for_all=is_for_all) == is_confirmed
 
 
 @pytest.mark.long

@@ -1,6 +1,7 @@
 """A job that waits for a silent member is reported after the patience, and no other job is."""
 
 import math
+from unittest.mock import Mock
 
 from tests.services.jobs.boards import Boards
 from trio_gossip.services._jobs.holdups import Holdups
@@ -51,6 +52,17 @@ def test_a_silent_member_that_the_job_does_not_need_is_not_named():
     a = claimant()
     a.wait(2 * PATIENCE, silent="c")
     assert a.reports == []
+
+
+def test_the_search_ranks_a_job_once_however_many_members_are_silent(monkeypatch):
+    a = claimant()
+    for peer in a.board.tables.peers.values():
+        peer.link.asked_at = a.boards.now
+    a.board.set_readiness(is_ready=False)  # so the job waits for none of them
+    a.board.decide(a.boards.now)
+    monkeypatch.setattr(a.board.rivals, "ahead", ahead := Mock(wraps=a.board.rivals.ahead))
+    a.holdups.check(a.boards.now + PATIENCE)
+    assert ahead.call_count == 1
 
 
 def test_a_wait_goes_on_although_the_member_responds_now_and_then():
