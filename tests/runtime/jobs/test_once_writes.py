@@ -58,3 +58,25 @@ async def test_the_runner_warns_if_a_waiting_member_has_not_confirmed_the_writes
         assert runners[0].statistics().engine.counters["job_flush_timeout"] == 1
     assert WARNING in caplog.text
     assert "next runner" not in caplog.text
+
+
+async def test_members_that_call_while_the_runner_is_cut_off_get_its_writes(gossip_network):
+    found = []
+
+    async def call(member):
+        await member.run_once("job", migrate, member)
+        found.append(member.shared.get("schema"))
+
+    async def migrate(runner):
+        gossip_network.isolate(runner).end_after(3.5)
+        for member in others:
+            nursery.start_soon(call, member)
+        await trio.sleep(0.2)
+        runner.shared.set("schema", b"7")
+
+    async with gossip_network.clusters(*"abc", quorum="a b c") as (first, *others):
+        gossip_network.set_faults(latency=(0.001, 0.004))
+        await gossip_network.run_for(10)
+        async with trio.open_nursery() as nursery:
+            await call(first)
+    assert found == [b"7"] * 3
