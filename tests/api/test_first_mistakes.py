@@ -53,6 +53,24 @@ async def test_an_argument_of_the_wrong_type_raises_a_helpful_type_error(argumen
             raise AssertionError("the block must not be entered")
 
 
+@pytest.mark.parametrize("method", ["answers", "answers_json"])
+async def test_a_decorator_without_a_name_shows_how_to_write_it(world, method):
+    a = await world.start("a")
+    with pytest.raises(LocalProtocolError, match=rf'give the decorator .*{method}\("NAME"\)'):
+
+        @getattr(a, method)
+        async def echo(request):
+            return request
+
+
+async def test_calls_without_their_block_raise_the_error_that_troubleshooting_quotes(world):
+    a = await world.start("a")
+    with pytest.raises(TypeError, match="_AsyncGeneratorContextManager"):
+        await a.ask_all({}, "echo")
+    with pytest.raises(TypeError, match="_AsyncGeneratorContextManager"):
+        aiter(a.stream("a", "echo"))
+
+
 def test_packets_too_small_for_a_ping_are_refused():
     with pytest.raises(ConfigError, match=r"cannot hold a ping|do not fit a packet"):
         Engine(Config.lan(name="a"), address_of("a"), rng=random.Random(1), packet_limit=20)

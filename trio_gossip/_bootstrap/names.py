@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import socket
 
+from trio_gossip._model.addresses import PORT_DEFAULT, is_ip, parse_address
+
 
 def default_name() -> str:
     """Return a new name with placeholders.
@@ -17,3 +19,19 @@ def default_name() -> str:
 def member_name(name: str) -> str:
     """Fill in the placeholders of a name."""
     return name.replace("{host}", socket.gethostname()).replace("{pid}", str(os.getpid()))
+
+
+def looks_like_address(name: str) -> bool:
+    """Return whether a name looks like ``HOST:PORT``.
+
+    ``worker:1`` is an ordinary name, so the host must be an IP address or ``localhost``, or the
+    port must be the default one.
+    """
+    _, _, port = name.rpartition(":")
+    if not port.isdecimal():
+        return False
+    try:
+        address = parse_address(name)
+    except ValueError:
+        return False
+    return is_ip(address.host) or address.host == "localhost" or port == str(PORT_DEFAULT)
