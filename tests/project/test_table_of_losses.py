@@ -19,10 +19,9 @@ TROUBLES = re.findall(r'``"(.+?)"``', trio_gossip.Cluster.trouble.__doc__)
 
 
 def read_rows():
-    """Return the three cells of each row, without the header and the titles of the groups."""
-    page = (DOCS / "start/concepts.md").read_text("utf-8")
-    _, section = page.split("## What can be lost or repeated")
-    table = re.search(r"(?m)^\|---.*\n((?:\|.*\n)+)", section)[1]
+    """Return the four cells of each row, without the header and the titles of the groups."""
+    page = (DOCS / "operate/losses.md").read_text("utf-8")
+    table = re.search(r"(?m)^\|---.*\n((?:\|.*\n)+)", page)[1]
     rows = [[cell.strip() for cell in line.split("|")[1:-1]] for line in table.splitlines()]
     return [row for row in rows if not row[0].startswith("**")]
 
@@ -36,7 +35,8 @@ def member_texts():
     package = ROOT / "trio_gossip"
     texts = []
     for path in package.rglob("[!.]*.py"):
-        if path.relative_to(package).parts[0] in ("cli", "testing", "web"):
+        is_agent = path == package / "cli/agent/agent.py"
+        if path.relative_to(package).parts[0] in ("cli", "testing", "web") and not is_agent:
             continue
         nodes = list(ast.walk(ast.parse(path.read_text("utf-8"))))
         docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
@@ -46,7 +46,7 @@ def member_texts():
 
 
 def is_known_sign(prefix, name):
-    """Return whether the code has a name of the last column. The text before it gives its kind."""
+    """Return whether the code has a name of the third column. The text before it gives its kind."""
     if prefix == "[":
         return name in bounds.counters()
     if prefix == "trouble ":
@@ -59,7 +59,7 @@ def is_known_sign(prefix, name):
 
 
 def unknown_names(warnings, signs):
-    """Return the code spans of a row's last two cells that the code does not have."""
+    """Return the code spans of a row's warnings and signs that the code does not have."""
     quoted = re.findall(r"`(.+?)`", warnings)
     named = re.findall(r"(\[|trouble |)`(.+?)`", signs)
     unknown = [text for text in quoted if text not in member_texts()]
@@ -69,16 +69,21 @@ def unknown_names(warnings, signs):
 def test_the_code_has_every_report_that_the_table_names():
     rows = read_rows()
     assert len(rows) > 40
-    assert [name for _, warnings, signs in rows for name in unknown_names(warnings, signs)] == []
+    unknown = [name for _, warnings, signs, _ in rows for name in unknown_names(warnings, signs)]
+    assert unknown == []
 
 
 def test_each_row_links_to_a_guide_and_names_a_report_or_says_that_there_is_none():
-    for case, warnings, signs in read_rows():
-        assert re.search(r"\]\(\.\./(guides|operate)/", case), case
+    for case, warnings, signs, _ in read_rows():
+        assert re.search(r"\]\((\.\./guides/|\.\./reference/cli\.md|\w+\.md)", case), case
         if warnings.startswith("not reported"):
             assert not signs, case
         else:
             assert "`" in warnings + signs, case
+
+
+def test_each_row_says_how_to_prevent_its_case():
+    assert [case for case, _, _, prevention in read_rows() if not prevention] == []
 
 
 @pytest.mark.parametrize(
