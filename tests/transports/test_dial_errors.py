@@ -2,6 +2,7 @@
 
 import errno
 import socket
+import ssl
 
 import pytest
 import trio
@@ -23,6 +24,10 @@ def broken(cause):
         (OSError(errno.ECONNRESET, "reset"), DialFailure.RESET),
         (OSError(errno.ETIMEDOUT, "timed out"), DialFailure.TIMED_OUT),
         (OSError(errno.EHOSTUNREACH, "no route"), DialFailure.UNREACHABLE),
+        (OSError(errno.ECONNABORTED, "aborted"), DialFailure.RESET),
+        (OSError(errno.ENETUNREACH, "no network"), DialFailure.UNREACHABLE),
+        (OSError(errno.EHOSTDOWN, "host down"), DialFailure.UNREACHABLE),
+        (OSError(errno.ENETDOWN, "network down"), DialFailure.UNREACHABLE),
         (OSError(errno.EMFILE, "too many files"), DialFailure.OTHER),
         (OSError("no number"), DialFailure.OTHER),
         (socket.gaierror(-2, "unknown"), DialFailure.UNREACHABLE),
@@ -30,6 +35,9 @@ def broken(cause):
         (broken(None), DialFailure.RESET),
         (broken(OSError(errno.EPIPE, "pipe")), DialFailure.RESET),
         (broken(OSError(errno.ETIMEDOUT, "late")), DialFailure.TIMED_OUT),
+        (broken(EOFError()), DialFailure.ENDED),
+        (broken(ssl.SSLEOFError()), DialFailure.ENDED),
+        (broken(ValueError()), DialFailure.RESET),
         (DialError(DialFailure.HANDSHAKE, "wrong certificate"), DialFailure.HANDSHAKE),
         (KeyError("x"), DialFailure.OTHER),
     ],

@@ -148,6 +148,14 @@ async def test_no_socket_is_left_open_by_closing_or_by_a_failed_opening(monkeypa
             await open_socket_transport(LOOPBACK, 0)
 
 
+async def test_closing_again_does_not_pass_closed_sockets_to_trio(here, monkeypatch):
+    await here.aclose()
+    notified = []
+    monkeypatch.setattr(trio.lowlevel, "notify_closing", notified.append)
+    await here.aclose()
+    assert notified == []
+
+
 async def test_the_receive_buffer_is_halved_until_the_system_accepts(monkeypatch):
     requested = []
 
