@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from tests.api.waits import WAITS, list_public_waits, wait_in_task, write_unconfirmed
+from tests.clocks import late_clock
 from tests.runtime.world import config_of
 from trio_gossip import (
     ClusterStoppedError,
@@ -397,4 +398,4 @@ def test_calls_that_begin_while_a_member_is_cancelled_raise_only_its_own_errors(
             nursery.cancel_scope.cancel()
 
     with repeatable_scheduling(gossip_seed):
-        trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
+        trio.run(main, clock=late_clock(autojump_threshold=0))

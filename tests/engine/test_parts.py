@@ -230,7 +230,7 @@ def test_a_stall_postpones_deadlines_and_worsens_the_health_score():
     assert statistics.stalls == 1
     assert statistics.stalled_seconds > 58.0
     assert statistics.lateness_max > 58.0
-    assert bench.engine.time == pytest.approx(bench.now - statistics.stalled_seconds)
+    assert bench.engine.time == pytest.approx(bench.now - statistics.stalled_seconds, abs=1e-6)
     bench.wait(24.5)
     assert not [e for e in bench.seen(MemberFailed) if e.member.name == "b"]
 

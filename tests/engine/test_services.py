@@ -210,7 +210,7 @@ def test_a_service_is_woken_at_its_deadline_and_only_then():
     bench.wait(2.9)
     assert bench.echo.woken == []
     bench.wait(5.0)
-    assert bench.echo.woken == [pytest.approx(start + 3.0)]
+    assert bench.echo.woken == [pytest.approx(start + 3.0, abs=1e-6)]
     bench.call(lambda host, token: host.set_deadline(host.now + 3.0), 6)
     bench.call(lambda host, token: host.set_deadline(math.inf), 7)
     bench.wait(5.0)

@@ -6,8 +6,8 @@ import warnings
 import attrs
 import pytest
 import trio
-from trio.testing import MockClock
 
+from tests.clocks import late_clock
 from tests.runtime.world import config_of, seed_of
 from tests.runtime.wrapping import WrappedTransport
 from trio_gossip import MemberJoined, open_cluster, serve_cluster
@@ -181,6 +181,6 @@ def run(step=0, *, how="open", action="cancel", call=0, ask=0, error=None):
     make_scheduling_repeatable(step if isinstance(step, int) else 0)
     with warnings.catch_warnings():
         warnings.simplefilter("error")
-        trio.run(main, clock=MockClock(autojump_threshold=0), instruments=[instrument])
+        trio.run(main, clock=late_clock(autojump_threshold=0), instruments=[instrument])
     outcome.asked = len(asked)
     return outcome

@@ -8,8 +8,9 @@ from contextlib import asynccontextmanager
 
 import pytest
 import trio
-from trio.testing import MockClock, wait_all_tasks_blocked
+from trio.testing import wait_all_tasks_blocked
 
+from tests.clocks import late_clock
 from tests.transports.eager_stream import EagerStream
 from tests.transports.encrypted_helpers import K1, rotated
 from trio_gossip._runtime.bursts import BURST_BYTES, as_burst_stream
@@ -95,7 +96,7 @@ async def test_long_and_short_records_arrive_whole_and_in_order(buffer_bytes):
 
 @pytest.mark.parametrize(("seconds", "ends"), [(0.9 * PATIENCE, False), (1.1 * PATIENCE, True)])
 def test_a_burst_gives_a_slow_reader_its_time_for_each_part(seconds, ends):
-    clock = MockClock()
+    clock = late_clock()
     reasons = []
 
     async def main():

@@ -104,7 +104,8 @@ async def test_a_port_closed_error_reaches_the_engine_immediately(world):
     calls = spy(a, "packet_refused")
     await trio.sleep(0.5)
     world.lives["a"].transport.send_packet(b"x", Address("10.0.0.9", 7946))
-    await trio.sleep(0.001)  # one round trip
+    for _ in range(2):  # one round trip, rounded as the network rounds each way
+        await trio.sleep(0.0005)
     await trio.testing.wait_all_tasks_blocked()
     assert calls == ["packet_refused"]
 

@@ -7,6 +7,7 @@ import logging
 import pytest
 import trio
 
+from tests.clocks import START
 from tests.runtime.world import soon
 from trio_gossip._runtime.journal import LINES_BURST
 from trio_gossip.engine.outputs import Remark
@@ -63,7 +64,7 @@ async def test_a_repeated_remark_is_logged_with_exponential_backoff(world, caplo
     caplog.clear()
     logged_at = []
     for second in [*range(250), 400, 401]:
-        await trio.sleep_until(second)
+        await trio.sleep_until(START + second)
         driver.remark(Remark("trouble", "no answer"))
         logged_at += [second] * len(caplog.messages)
         caplog.clear()

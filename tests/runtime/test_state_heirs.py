@@ -7,6 +7,7 @@ import attrs
 import pytest
 import trio
 
+from tests.clocks import START
 from tests.services.state.scripted import ScriptedMember
 from trio_gossip._runtime.drain import Draining
 from trio_gossip._runtime.readiness import Hold, Readiness
@@ -158,7 +159,7 @@ async def test_a_member_does_not_try_all_of_a_large_cluster_that_is_stopping():
 async def test_after_the_first_few_silent_members_further_ones_are_tried_one_by_one():
     leaver = Leaver(*[SILENT] * (COPIES + 3))
     await leaver.writes.flush()
-    rounds = [asked_at / NEXT_PEER_SECONDS for _, asked_at in leaver.asked]
+    rounds = [(asked_at - START) / NEXT_PEER_SECONDS for _, asked_at in leaver.asked]
     assert rounds == [0] * (COPIES + 1) + [1, 2]
 
 

@@ -5,6 +5,7 @@ from contextlib import suppress
 import pytest
 import trio
 
+from tests.clocks import START
 from tests.storms import PACKETS_MAX, failing_on_storms
 from trio_gossip_transports import MemoryNetwork, MemoryTransport
 
@@ -27,7 +28,7 @@ async def test_a_storm_fails_at_once_and_even_if_the_failure_is_caught(autojump_
         suppress(pytest.fail.Exception),
     ):
         await send_each_second(PACKETS_MAX + 1)
-    assert trio.current_time() == 0
+    assert trio.current_time() == START
 
 
 @pytest.mark.long

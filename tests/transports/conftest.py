@@ -9,6 +9,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from tests.clocks import late_clock
+
 pytest.register_assert_rewrite("trio_gossip.testing.contract")
 
 HERE = Path(__file__).parent
@@ -38,7 +40,7 @@ class LocalhostResolver(trio.abc.HostnameResolver):
 
 def run_bounded(function, *, clock, instruments, jumps):
     """Run a test and its fixtures as pytest-trio does, but with a timeout."""
-    clock = clock or (MockClock(autojump_threshold=0) if jumps else None)
+    clock = clock or (late_clock(autojump_threshold=0) if jumps else None)
     limit = VIRTUAL_SECONDS_MAX if isinstance(clock, MockClock) else REAL_SECONDS_MAX
 
     async def main():

@@ -2,6 +2,7 @@
 
 import trio
 
+from tests.clocks import START
 from trio_gossip import Address
 from trio_gossip_transports import EncryptedTransport, Keyring
 from trio_gossip_transports._encrypted.sealing.native import NativeSealer
@@ -41,7 +42,7 @@ class Wire:
         self.recorded = []
         self.delivered = []
         self.troubles = []
-        self.now = 0.0
+        self.now = START
 
     def send(self, source, target, data):
         here, there = Address(source, 1), Address(target, 1)
@@ -77,7 +78,7 @@ def session(*, label=b""):
 
 def sealed(source, target, data):
     """Encrypt one packet in an established session."""
-    [(datagram, _)] = source.seal(data, Address(target, 1), 0.0)
+    [(datagram, _)] = source.seal(data, Address(target, 1), START)
     return datagram
 
 

@@ -6,6 +6,7 @@ import pytest
 import trio
 import trio.testing
 
+from tests.clocks import START
 from tests.engine.bench import Bench
 from tests.engine.exchanging import refusal_of
 from tests.transports.encrypted_helpers import (
@@ -67,18 +68,18 @@ def test_delayed_packets_are_accepted_in_any_order_within_the_replay_window():
 def test_an_authentic_packet_may_come_from_another_address_once():
     _, a, b = session()
     data = sealed(a, "b", b"moved")
-    assert b.open(data, C, 0.0).packets == [b"moved"]
-    assert b.open(data, A, 0.0).packets == []
+    assert b.open(data, C, START).packets == [b"moved"]
+    assert b.open(data, A, START).packets == []
 
 
 def test_redirecting_a_handshake_makes_another_member_accept_the_packets():
     a, b, c = sealer(), sealer(), sealer()
-    [(hello, _)] = a.seal(b"for b", B, 0.0)
-    [(welcome, _)] = c.open(hello, A, 0.0).outgoing  # it was sent to b
-    [(data, to)] = a.open(welcome, B, 0.0).outgoing  # it came from c
+    [(hello, _)] = a.seal(b"for b", B, START)
+    [(welcome, _)] = c.open(hello, A, START).outgoing  # it was sent to b
+    [(data, to)] = a.open(welcome, B, START).outgoing  # it came from c
     assert to == B
-    assert c.open(data, A, 0.0).packets == [b"for b"]
-    assert b.open(data, A, 0.0).packets == [], (
+    assert c.open(data, A, START).packets == [b"for b"]
+    assert b.open(data, A, START).packets == [], (
         "only the member that completed the handshake may accept it"
     )
 

@@ -73,7 +73,7 @@ def test_a_private_suspect_is_pinged_five_times_in_the_quiet_time():
     began = bench.now
     ping_times = []
     while bench.now < began + 1.99:
-        bench.wait(0.05)
+        bench.wait(min(0.05, began + 1.99 - bench.now))
         ping_times += [round(bench.now - began, 2) for _ in bench.messages(Ping, to="x")]
         bench.clear()
     assert ping_times == pytest.approx([0.25, 0.5, 0.75, 1.25, 1.75], abs=0.051)
@@ -341,7 +341,7 @@ def test_a_stream_connecting_in_the_second_round_is_stalled_evidence():
     stream_connects(bench, "x")
     nack(bench, ping.sequence)
     assert suspicion_of(bench, "x").evidence is STALLED
-    assert suspicion_of(bench, "x").due == pytest.approx(suspicion_of(bench, "x").started + 10.0)
+    assert suspicion_of(bench, "x").due - suspicion_of(bench, "x").started == pytest.approx(10.0)
 
 
 @pytest.mark.parametrize(

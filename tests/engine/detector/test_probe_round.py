@@ -267,10 +267,10 @@ def test_running_out_of_intermediaries_counts_as_a_silent_stage():
     # no ping-req. That must not be mistaken for "there are no other members".
     bench = watching("x", "a", isolate_after=4)
     ping = start_probe(bench)
-    bench.wait(2.02)
+    bench.wait(2.015)  # the third stage begins at 2.02
     assert bench.count("probe_unverified") == 1
     bench.receive("x", Suspect(1, "a", "x"))
-    bench.wait(2.03)
+    bench.wait(2.035)
     assert bench.count("probe_unverified") == 2
     assert not ping_reqs_of(bench, ping.sequence)[2:], "no intermediary is left to try"
     assert bench.engine.health_score == 3, "the third stage must count as silent"

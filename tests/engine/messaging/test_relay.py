@@ -6,6 +6,7 @@ import random
 
 import pytest
 
+from tests.clocks import START
 from trio_gossip import Address, Config, MessageReceived
 from trio_gossip.codec._memberlist import MemberlistCodec
 from trio_gossip.codec.messages import Ack, Alive, Broadcast, Ping, UserMessage
@@ -24,7 +25,7 @@ class Relayer:
         config = Config.lan(name="me", wire="memberlist", **changes)
         me = Address("10.0.0.1", 7946)
         self.engine = Engine(config, me, rng=random.Random(1), packet_limit=1400, incarnation=1)
-        self.now = 0.0
+        self.now = START
         self.sent, self.targets, self.delivered = [], set(), []
         self.handle_outputs(self.engine.start(now=0.0))
         for peer in peers:

@@ -7,6 +7,7 @@ from functools import partial
 import pytest
 import trio
 
+from tests.clocks import START
 from trio_gossip import (
     Config,
     GossipError,
@@ -315,7 +316,7 @@ async def test_ctrl_c_during_a_drain_cuts_it_short(autojump_clock, nursery, capl
             with trio.move_on_after(1):
                 await a.leave()
             raise KeyboardInterrupt
-    assert trio.current_time() == pytest.approx(2)
+    assert trio.current_time() - START == pytest.approx(2)
     assert "cut off unfinished work (outgoing calls: 1)" in caplog.text
 
 

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from tests.clocks import START
 from tests.runtime.finding.stubs import StubLocator, stub_host
 from tests.services.finding.table import (
     ELSEWHERE,
@@ -126,7 +127,7 @@ async def test_the_last_other_host_is_reported_unless_its_member_is_known_to_hav
     finder = finder_of(host, SEED)
     finder.member_changed(MemberJoined(host.engine.put("a", SEED)))
     finder.member_changed(event_type(host.engine.put("a", SEED, state=state), evidence=evidence))
-    assert finder.finding.silence.silent(GRACE_SECONDS) == silent
+    assert finder.finding.silence.silent(START + GRACE_SECONDS) == silent
 
 
 @pytest.mark.parametrize(
@@ -147,14 +148,14 @@ async def test_a_seed_on_this_host_is_reported_unless_its_own_member_is_known_to
     gone = host.engine.put("a", HERE, port, state=MemberState.LEFT)
     finder.member_changed(event_type(gone, evidence=evidence))
     finder.member_changed(MemberReaped(gone))
-    assert bool(finder.finding.silence.silent(GRACE_SECONDS)) == is_reported
+    assert bool(finder.finding.silence.silent(START + GRACE_SECONDS)) == is_reported
 
 
 async def test_a_new_neighbour_does_not_put_off_the_report_of_a_silent_seed(autojump_clock, host):
     finder = finder_of(host, SEED)
     autojump_clock.jump(GRACE_SECONDS)
     finder.member_changed(MemberJoined(host.engine.put("a", HERE, SECOND)))
-    assert finder.finding.silence.silent(GRACE_SECONDS) == [SEED]
+    assert finder.finding.silence.silent(START + GRACE_SECONDS) == [SEED]
 
 
 @pytest.mark.parametrize(("beacons", "vacant"), [({FIRST: beacon_of("a")}, []), ({}, [SEED])])
@@ -165,7 +166,7 @@ async def test_a_seed_is_not_vacant_if_a_member_with_another_address_responds_th
     finder.member_changed(MemberJoined(host.engine.put("a", ELSEWHERE)))
     host.transport.locator.beacons = beacons
     await finder.search_host(SEED)
-    assert [seed for seed, _ in finder.finding.silence.overdue(VACANT_SECONDS)] == vacant
+    assert [seed for seed, _ in finder.finding.silence.overdue(START + VACANT_SECONDS)] == vacant
 
 
 @pytest.mark.parametrize(

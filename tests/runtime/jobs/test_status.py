@@ -33,7 +33,7 @@ def status(flags=0, token=5, own=None, **fields):
         world.boards["b"].tables.fence = token
         world.boards["b"].tables.write(NAME, Row(flags, token))
         world.exchange(3)
-    world.now = 100
+    world.wall = 100
     board.tables.learn(NAME, JobRecord(**fields))
     if own is not None:
         board.offer(own, world.now)

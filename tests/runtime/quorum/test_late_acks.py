@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from tests.clocks import START
 from tests.runtime.feature_host import FeatureHost
 from tests.runtime.quorum.test_quorum import HOSTS, LEASE, site
 from trio_gossip import Address, Member, MemberState, PeerUnreachableError
@@ -39,12 +40,12 @@ async def test_a_programs_ping_keeps_its_timeout(gossip_network):
 
 
 async def hold_lease(nursery):
-    """Get a lease at time 0. Return the readiness, and the ack of each ping by the ping's time."""
+    """Get a lease at START. Return the readiness, and each ping's ack by its seconds since then."""
     acks = {}
     me = FeatureHost(nursery, HOSTS[1], quorum=HOSTS[:1])
     me.engine.peers["a"] = Member("a", Address(HOSTS[0], 7946), MemberState.ALIVE, 1)
     me.engine.ping = None
-    me.start_command = lambda *_, on_success: acks.update({trio.current_time(): on_success})
+    me.start_command = lambda *_, on_success: acks.update({trio.current_time() - START: on_success})
     nursery.start_soon(Quorum(me, me.readiness, lambda witnesses: None).run)
     await trio.sleep(0.1)
     acks[0]()
@@ -56,14 +57,14 @@ async def test_only_a_timely_ack_extends_the_lease_at_once_and_from_its_ping(
     nursery, autojump_clock, delay, ends_at
 ):
     readiness, acks = await hold_lease(nursery)
-    await trio.sleep_until(1 + delay)
+    await trio.sleep_until(START + 1 + delay)
     acks[1]()
-    assert readiness.lease_ends_at == ends_at
+    assert readiness.lease_ends_at == START + ends_at
 
 
 async def test_an_ack_does_not_hide_that_the_lease_has_ended_in_a_pause(nursery, autojump_clock):
     readiness, acks = await hold_lease(nursery)
-    await trio.sleep_until(2.6)
+    await trio.sleep_until(START + 2.6)
     autojump_clock.jump(0.5)
     acks[2.5]()
     assert not readiness.is_ready

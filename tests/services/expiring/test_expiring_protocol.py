@@ -6,6 +6,7 @@ import math
 
 import pytest
 
+from tests.clocks import START
 from tests.services.expiring.peers import LIMITS, SKEW, TTL, Link, Peer, newcomer
 from trio_gossip import LocalProtocolError
 from trio_gossip.codec import DecodeError
@@ -277,7 +278,7 @@ def test_connections_that_break_before_a_confirmation_do_not_prolong_the_wait() 
         sender = link.sender = Sender(a, "b", previous=sender)
         sender.mark(1)
         link.settle()
-        assert sender.patience.awaited_since == 0
+        assert sender.patience.awaited_since == START
     link.compare()
     assert sender.patience.standing is PeerStanding.SETTLED
 

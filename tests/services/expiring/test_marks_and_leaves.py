@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.clocks import START
 from tests.services.expiring.peers import Link, Peer, newcomer
 from trio_gossip.services._expiring.channels import ComparisonPhase, MemberReport, Sender
 from trio_gossip.services._expiring.intake import Intake
@@ -61,7 +62,7 @@ def test_a_skipped_peer_is_awaited_again_as_soon_as_it_accepts_a_connection():
     link.sender.patience.give_up()
     a.wait(30)
     link.settle()
-    assert link.sender.patience.awaited_since == 30
+    assert link.sender.patience.awaited_since == START + 30
 
 
 def compared_with_two(gone_says):

@@ -29,7 +29,8 @@ class Caller(Boards):
         self.board.tables.learn(self.duty.job.name, JobRecord(**fields))
 
     def advance(self, at=None):
-        self.now = at or self.now
+        if at is not None:
+            self.wall = at
         return self.duty.advance(self.now)
 
     def step(self, at=None):
@@ -41,7 +42,7 @@ class Caller(Boards):
 
     def run(self, at, outcome=None):
         """Take steps until the function is due, call it, and end it if there is an outcome."""
-        assert any(self.step(max(at, self.now)) for _ in range(3))
+        assert any(self.step(max(at, self.wall)) for _ in range(3))
         self.duty.begin(self.now)
         if outcome is not None:
             self.duty.end(self.now, outcome)

@@ -19,9 +19,9 @@ def second_call(world, **options):
 
 
 def fail_and_offer_again(world):
-    world.run(world.now, RunOutcome.RAISED)
+    world.run(world.wall, RunOutcome.RAISED)
     world.advance()
-    world.advance(world.now + 10)
+    world.advance(world.wall + 10)
     world.resume()
 
 
@@ -84,8 +84,9 @@ def test_a_success_after_the_last_attempt_has_timed_out_still_counts():
     world = call(attempts=1, timeout=5)
     world.run(101)
     world.hear(is_done=True)
-    world.duty.time_out(106)
-    assert not world.duty.check_limits(106)
+    world.wall = 106
+    world.duty.time_out(world.now)
+    assert not world.duty.check_limits(world.now)
 
 
 @pytest.mark.parametrize("limits", [{}, {"attempts": 9}, {"timeout": 99}], ids=str)
@@ -106,7 +107,7 @@ def test_a_call_gives_up_after_its_attempts_and_tells_the_others():
     world = call(attempts=2)
     fail_and_offer_again(world)
     assert not world.duty.has_failed
-    world.run(world.now, RunOutcome.RAISED)
+    world.run(world.wall, RunOutcome.RAISED)
     world.advance()
     assert world.duty.has_failed
     assert world.record.given_up
@@ -154,7 +155,7 @@ def test_the_runner_keeps_a_failed_job_for_a_pause_and_then_passes_it_on(outcome
     assert world.advance() == pytest.approx(1)
     assert job.is_busy is True
     assert job.is_stopping is False
-    world.advance(world.now + 1)
+    world.advance(world.wall + 1)
     assert job.is_busy is False
     assert job.is_stopping is True
 

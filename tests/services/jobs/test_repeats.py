@@ -168,7 +168,7 @@ class Reporting(Caller):
         self.repeats = Repeats(self.board, lambda _name, repeat, _: self.reports.append(repeat))
 
     def begin(self, *, has_started=True):
-        self.run(self.now)
+        self.run(self.wall)
         self.repeats.begin_run(self.duty.job, self.duty.serial, lambda: has_started)
 
     def hear_of_later_start(self):

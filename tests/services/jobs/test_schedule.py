@@ -30,7 +30,7 @@ def scheduled(spec, workers="a"):
 
 def replace(world, spec, at, name="a", **options):
     world.remove(name)
-    world.now = at
+    world.wall = at
     world.add(name)
     for each in world.boards:
         world.show(each, world.boards)
@@ -101,7 +101,7 @@ def test_a_woken_runner_does_not_repeat_the_period_of_a_stand_in_that_has_left()
         world.show(name, [stand_in, "agent"])
     assert world.work(110, without=[runner]) == [(stand_in, 110)]
     world.remove(stand_in)
-    world.now = 115
+    world.wall = 115
     world.duties[runner].advance(world.now)
     world.show("agent", [runner, "agent"])
     assert world.work(115) + world.work(120) == [(runner, 120)]
@@ -112,7 +112,7 @@ def test_a_woken_runner_does_not_repeat_the_period_of_a_stand_in_that_has_left()
 def test_a_period_that_was_announced_but_not_started_is_left_to_the_next_runner():
     world = scheduled(periodic(), "ab")
     ((runner, job),) = world.runners("job")
-    world.now = 110
+    world.wall = 110
     world.duties[runner].advance(world.now)
     world.exchange()
     world.duties.pop(runner).close()
@@ -147,7 +147,7 @@ def test_a_run_that_keeps_killing_its_member_is_given_up():
 def test_a_hung_run_is_reported_and_so_is_each_period_that_it_holds_up():
     world = scheduled(periodic())
     world.work(110, None)
-    for world.now in (115, 121, 131, 141):
+    for world.wall in (115, 121, 131, 141):
         world.duties["a"].watch(world.now)
     assert world.observer.overruns == 1
     assert world.observer.missed_periods == [(1, 120, 120), (1, 130, 130)]
@@ -195,8 +195,9 @@ def test_failures_are_counted_until_a_success():
     for at in (110, 120):
         world.work(at, RunOutcome.RAISED)
     world.work(130, None)
-    world.duties["a"].time_out(131)
-    world.duties["a"].end(132, RunOutcome.TIMED_OUT)
+    world.wall = 131
+    world.duties["a"].time_out(world.now)
+    world.duties["a"].end(world.now + 1, RunOutcome.TIMED_OUT)
     world.exchange()
     assert result(world)[2:4] == (RunOutcome.TIMED_OUT, 3)
     world.work(140)
@@ -246,7 +247,7 @@ def test_a_once_only_job_that_moves_before_its_attempt_has_not_failed():
     duty.advance(boards.now)
     board.release(duty.job)
     boards.offer(spec, "b", kind=OnceDuty)
-    assert boards.work(boards.now, None) == [("b", None)]
+    assert boards.work(boards.wall, None) == [("b", None)]
     assert board.records[duty.job.name].result[2:5] == (RunOutcome.NONE, 0, "")
 
 

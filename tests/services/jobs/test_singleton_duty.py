@@ -12,7 +12,8 @@ from trio_gossip.services._jobs.wire import DONE
 def test_a_singleton_without_failures_needs_no_check_after_its_start_is_published():
     world = Caller(SingletonDuty, JobSpec("job"))
     world.run(101)
-    assert world.duty.watch(102) == math.inf
+    world.wall = 102
+    assert world.duty.watch(world.now) == math.inf
 
 
 def test_a_new_call_of_a_singleton_that_has_returned_is_not_shown_as_done():

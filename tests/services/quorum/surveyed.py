@@ -2,6 +2,7 @@
 
 from collections import Counter
 
+from tests.clocks import START
 from trio_gossip import Address, Config, Member, MemberState
 from trio_gossip.codec._services import FEATURES_SHIFT, QUORUM_CAPABILITY
 from trio_gossip.services._quorum import wire
@@ -16,7 +17,7 @@ class SurveyHost:
     name = "a"
 
     def __init__(self, *peers, quorum="a", host="10.0.0.1"):
-        self.now = 0.0
+        self.now = START
         self.deadline = None
         self.table = {}
         self.sent = []

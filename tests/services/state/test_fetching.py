@@ -4,6 +4,7 @@ import math
 
 import pytest
 
+from tests.clocks import START
 from tests.services.state.world import StateWorld
 from trio_gossip._model.errors import PeerUnreachableError
 from trio_gossip.engine._fetching import (
@@ -82,7 +83,7 @@ def test_a_fetch_tries_the_next_source_after_a_timeout():
     for _ in range(2):
         world.now = world.hosts["b"].deadline
         world.services["b"].handle_timeout()
-    assert world.now == 100.0 + 2 * FETCH_SECONDS
+    assert world.now == START + 2 * FETCH_SECONDS
     assert sorted(request.target for request in world.letters) == ["a", "c", "d"]
     world.settle()
     assert world.get("b", "k") == LONG
@@ -245,7 +246,7 @@ def test_a_timer_that_fires_slightly_early_still_advances_the_deadline():
     world.write("b", "own", b"v")
     world.write("b", "own", None)
     for seconds in (FETCH_SECONDS, GIVE_UP_SECONDS, 3600.0):
-        world.now = 100.0 + seconds - 1e-9
-        assert world.hosts["b"].deadline == pytest.approx(100.0 + seconds, abs=0.002)
+        world.now = START + seconds - 1e-9
+        assert world.hosts["b"].deadline == pytest.approx(START + seconds, abs=0.002)
         world.services["b"].handle_timeout()
-        assert world.hosts["b"].deadline > 100.0 + seconds
+        assert world.hosts["b"].deadline > START + seconds

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.clocks import START
 from tests.services.state.world import START_MS, StateWorld
 from trio_gossip._model.errors import RemoteProtocolError
 from trio_gossip.services._state import rate_limit
@@ -37,7 +38,7 @@ def test_a_full_response_still_reports_a_forgotten_deletion():
     world.write("a", "later", b"v")
     world.write("a", "later", None)
     world.now += 2 * world.limits.tombstone_ms / 1000
-    assert world.replica("a").collect(now_ms=START_MS + int(1000 * world.now)) == 2
+    assert world.replica("a").collect(now_ms=START_MS + int(1000 * (world.now - START))) == 2
     for number in range(3):
         world.write("a", f"k{number}", bytes(CHUNK_BYTES // 3))
     world.exchange_all("b", "a")

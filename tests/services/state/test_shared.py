@@ -6,6 +6,7 @@ from types import SimpleNamespace
 import attrs
 import pytest
 
+from tests.clocks import START
 from tests.services.state.replicas import (
     COUNTS,
     LATER,
@@ -99,7 +100,7 @@ def test_key_churn_keeps_only_the_newest_tombstones():
 def test_an_own_key_replicates_immediately_after_the_clock_is_set_back():
     world = StateWorld()
     for now, value in ((3600.0, b"meanwhile"), (100.0, b"after")):
-        world.now = now
+        world.now = START + now
         world.write("a", "k", value)
         world.gossip("a", "b")
         assert world.get("b", "k") == value
@@ -110,7 +111,7 @@ def test_a_future_timestamp_is_logged_once_and_names_only_its_writer():
     lines = []
     world.hosts["c"].remark = lambda _, text: lines.append(text)
     for minutes in range(0, 30, 5):
-        world.now = 60.0 * minutes
+        world.now = START + 60.0 * minutes
         key = f"k{minutes}"
         record = Record("a", 10, minutes + 1, key, (START_MS + 3 * HOUR + minutes) << 16, b"v")
         for name in "bc":

@@ -1,5 +1,6 @@
 """Several ``State`` services on fake hosts."""
 
+from tests.clocks import START
 from tests.services.hosts import Hosts
 from trio_gossip.services._state.commands import StateWrite
 from trio_gossip.services._state.records import Scope, StateLimits
@@ -21,7 +22,7 @@ class StateWorld(Hosts):
 
     def add(self, name):
         state = State(
-            lambda: START_MS + int(1000 * self.now),
+            lambda: START_MS + int(1000 * (self.now - START)),
             shown=lambda *change: self.shown.append((name, *change)),
             limits=self.limits,
         )

@@ -9,6 +9,7 @@ from functools import partial
 import pytest
 import trio
 
+from tests.clocks import START
 from tests.transports.encrypted_helpers import K1, A, B, sealed, sealer, session
 from trio_gossip import Address
 from trio_gossip._process import fork
@@ -46,7 +47,7 @@ def in_child(function, *, hooks=False):
 
 
 def boot_id(sender, port=1):
-    [(hello, _)] = sender.seal(b"data", Address("c", port), 0.0)
+    [(hello, _)] = sender.seal(b"data", Address("c", port), START)
     return hello[BOOT_ID]
 
 
@@ -106,17 +107,17 @@ def test_the_hooks_reveal_a_reused_process_id_without_markers(monkeypatch):
 
 def test_a_child_does_not_send_in_a_session_of_its_parent():
     _, a, b = session()
-    [(first, _)] = in_child(partial(a.seal, b"from the child", B, 0.0))
-    assert b.open(first, A, 0.0).packets == []
-    assert b.open(sealed(a, "b", b"from the parent"), A, 0.0).packets == [b"from the parent"]
+    [(first, _)] = in_child(partial(a.seal, b"from the child", B, START))
+    assert b.open(first, A, START).packets == []
+    assert b.open(sealed(a, "b", b"from the parent"), A, START).packets == [b"from the parent"]
 
 
 def test_children_that_only_answer_have_different_boot_ids():
     receiver = sealer()
-    [(hello, _)] = sealer().seal(b"data", B, 0.0)
+    [(hello, _)] = sealer().seal(b"data", B, START)
 
     def answer():
-        [(welcome, _)] = receiver.open(hello, A, 0.0).outgoing
+        [(welcome, _)] = receiver.open(hello, A, START).outgoing
         return welcome[BOOT_ID]
 
     assert len({in_child(answer), in_child(answer), answer()}) == 3
@@ -125,12 +126,12 @@ def test_children_that_only_answer_have_different_boot_ids():
 def test_a_child_accepts_no_packet_for_its_parent():
     _, a, b = session()
     data = sealed(a, "b", b"for the parent")
-    assert in_child(lambda: b.open(data, A, 0.0).packets) == []
-    assert b.open(data, A, 0.0).packets == [b"for the parent"]
+    assert in_child(lambda: b.open(data, A, START).packets) == []
+    assert b.open(data, A, START).packets == [b"for the parent"]
 
 
 def test_children_draw_different_nonces_in_the_format_of_memberlist():
-    send = partial(MemberlistSealer(Keyring([K1]), b"").seal, b"data", B, 0.0)
+    send = partial(MemberlistSealer(Keyring([K1]), b"").seal, b"data", B, START)
     assert len({send()[0], in_child(send)[0], in_child(send)[0], send()[0]}) == 4
 
 

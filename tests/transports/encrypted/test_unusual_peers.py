@@ -4,6 +4,7 @@ import hashlib
 
 import pytest
 
+from tests.clocks import START
 from tests.transports.encrypted_helpers import K1, A, B, rotated, sealed, sealer, session, switched
 from trio_gossip_transports import Key, Keyring
 from trio_gossip_transports._encrypted.sealing import native, streams
@@ -25,28 +26,28 @@ def test_a_member_that_only_answers_handshakes_stays_within_the_counter_limit(mo
     receiver = sealer()
     counters = []
     for _ in range(4):
-        [(hello, _)] = sealer().seal(b"data", B, 0.0)
-        [(welcome, _)] = receiver.open(hello, A, 0.0).outgoing
+        [(hello, _)] = sealer().seal(b"data", B, START)
+        [(welcome, _)] = receiver.open(hello, A, START).outgoing
         counters.append(int.from_bytes(welcome[13:19]))
     assert counters == [0, 1, 0, 1]
 
 
 def test_a_datagram_of_an_unknown_type_and_the_size_of_a_handshake_is_dropped():
     _, sender, _ = session()
-    opened = sender.open(bytes(OVERHEAD + BODY_BYTES), B, 0.0)
+    opened = sender.open(bytes(OVERHEAD + BODY_BYTES), B, START)
     assert (opened.packets, opened.outgoing) == ([], [])
 
 
 def test_a_truncated_hello_gets_no_reply():
-    assert sealer().open(bytes((HELLO,)), A, 0.0).outgoing == []
+    assert sealer().open(bytes((HELLO,)), A, START).outgoing == []
 
 
 def test_a_reset_is_never_larger_than_the_packet_that_causes_it():
     _, sender, _ = session()
     restarted = sealer()
-    assert restarted.open(sealed(sender, "b", bytes(BODY_BYTES - 1)), A, 0.0).outgoing == []
+    assert restarted.open(sealed(sender, "b", bytes(BODY_BYTES - 1)), A, START).outgoing == []
     packet = sealed(sender, "b", bytes(BODY_BYTES))
-    [(reset, _)] = restarted.open(packet, A, 0.0).outgoing
+    [(reset, _)] = restarted.open(packet, A, START).outgoing
     assert (reset[0], len(reset)) == (RESET, len(packet))
 
 

@@ -8,6 +8,7 @@ import trio.testing
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tests.clocks import late_clock
 from tests.transports.memory.helpers import UNUSED_ADDRESS, drain, hosts
 from trio_gossip._model.addresses import Address
 from trio_gossip_transports import MemoryNetwork
@@ -17,7 +18,7 @@ pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 def run(main, *arguments):
     """Run ``main`` in virtual time, for tests that start trio more than once."""
-    return trio.run(main, *arguments, clock=trio.testing.MockClock(autojump_threshold=0))
+    return trio.run(main, *arguments, clock=late_clock(autojump_threshold=0))
 
 
 def trace(seed, *, noise=0):

@@ -100,7 +100,7 @@ async def test_a_connect_across_a_cut_hangs_and_resumes_after_healing(direction,
         await trio.sleep(100)
         network.heal()
         healed = trio.current_time()
-    assert ended == [pytest.approx(healed + 0.2)]
+    assert ended == [pytest.approx(healed + 0.2, abs=1e-6)]
 
 
 async def test_a_cut_during_a_connect_makes_it_hang():
