@@ -1,7 +1,7 @@
 """Running one scenario with declarations on each kind of program."""
 
 import inspect
-from contextlib import AsyncExitStack, ExitStack
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, closing
 
 import pytest
 
@@ -12,6 +12,7 @@ from tests.api.typed.game import (
     IllegalMoveError,
 )
 from trio_gossip import (
+    BlockingCluster,
     current_caller,
     open_member,
     start_member,
@@ -37,6 +38,53 @@ async def play_async(request):
 
 async def get(result):
     return await result if inspect.isawaitable(result) else result
+
+
+async def next_of(member, items):
+    return next(items) if isinstance(member, BlockingCluster) else await anext(items)
+
+
+def serve(member, name, generate):
+    """Register a plain generator function, in the form that the member needs."""
+
+    async def in_task(request):
+        with closing(generate(request)) as items:
+            for item in items:
+                yield item
+
+    member.answers(name)(generate if isinstance(member, BlockingCluster) else in_task)
+
+
+@asynccontextmanager
+async def reading(member, method, *args, **options):
+    """Enter a stream, and yield an async function that returns its next item, or "end"."""
+    block = getattr(member, method)(*args, **options)
+    if isinstance(member, BlockingCluster):
+        with block as items:
+            yield lambda: get(next(items, "end"))
+    else:
+        async with block as items:
+            yield lambda: anext(items, "end")
+
+
+async def collect(*args, **options):
+    found = []
+    async with reading(*args, **options) as read:
+        while (item := await read()) != "end":
+            found.append(item)
+    return found
+
+
+EACH_BACKEND = pytest.mark.parametrize(
+    "run",
+    [
+        "trio",
+        pytest.param("asyncio", marks=pytest.mark.long),
+        pytest.param("threads", marks=[pytest.mark.sockets, pytest.mark.long]),
+    ],
+    indirect=True,
+)
+"""Runs a test on each backend, but only on trio in the quick tier."""
 
 
 @pytest.fixture(

@@ -3,12 +3,12 @@
 import asyncio
 import itertools
 import threading
-from contextlib import AsyncExitStack, asynccontextmanager, closing
+from contextlib import AsyncExitStack
 
 import pytest
 import trio
 
-from tests.api.typed.backends import TAG, get, run
+from tests.api.typed.backends import TAG, collect, get, reading, run, serve
 from tests.api.typed.game import GOOD, MOVE
 from tests.spans import record_spans
 from trio_gossip import (
@@ -27,37 +27,6 @@ from trio_gossip import (
 __all__ = ["run"]
 
 COUNT = StreamCall("count", int, int | None, errors=[KeyError])
-
-
-def serve(member, name, generate):
-    """Register a plain generator function, in the form that the member needs."""
-
-    async def in_task(request):
-        with closing(generate(request)) as items:
-            for item in items:
-                yield item
-
-    member.answers(name)(generate if isinstance(member, BlockingCluster) else in_task)
-
-
-@asynccontextmanager
-async def reading(member, method, *args, **options):
-    """Enter a stream, and yield an async function that returns its next item, or "end"."""
-    block = getattr(member, method)(*args, **options)
-    if isinstance(member, BlockingCluster):
-        with block as items:
-            yield lambda: get(next(items, "end"))
-    else:
-        async with block as items:
-            yield lambda: anext(items, "end")
-
-
-async def collect(*args, **options):
-    found = []
-    async with reading(*args, **options) as read:
-        while (item := await read()) != "end":
-            found.append(item)
-    return found
 
 
 def current_runner():

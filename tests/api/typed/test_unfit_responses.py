@@ -4,8 +4,7 @@ from contextlib import suppress
 
 import pytest
 
-from tests.api.typed.backends import TAG, get, run
-from tests.api.typed.test_streams import collect, serve
+from tests.api.typed.backends import TAG, collect, get, run, serve
 from trio_gossip import AnswerError, BlockingCluster, Call, StreamCall
 from trio_gossip.services._rpc.figures import call_table
 from trio_gossip.services._rpc.tally import CallTally
