@@ -1,0 +1,136 @@
+"""What the API's docstrings promise for the less usual arguments, orders and states."""
+
+import pytest
+import trio
+
+from tests.api.lone import complete, forever, on_each_loop, run_alone
+from tests.runtime.world import next_of, seed_of
+from trio_gossip import AnswerError, LocalProtocolError, MessageReceived, PeerUnreachableError
+
+
+@on_each_loop
+def test_a_block_of_presence_may_be_entered_again_and_each_entry_ends_with_its_block(loop):
+    async def main(a):
+        block = a.presence.enter_json("room", "who", [1])
+        with block:
+            with block:
+                assert [entry.json() for entry in a.presence.list("room")] == [[1], [1]]
+            assert len(a.presence.list("room")) == 1
+        assert a.presence.list("room") == ()
+
+    run_alone(loop, main)
+
+
+@on_each_loop
+def test_a_stream_gives_its_items_before_its_error_and_nothing_outside_its_block(loop):
+    async def main(a):
+        @a.answers("items")
+        async def generate(_):
+            yield b"1"
+            yield b""
+            raise ValueError("broken")
+
+        async with a.stream("a", "items") as items:
+            assert [await anext(items), await anext(items)] == [b"1", b""]
+            for _ in range(2):
+                with pytest.raises(AnswerError, match="broken"):
+                    await anext(items)
+
+        async with a.stream("a", "items") as items:
+            await anext(items)
+        with pytest.raises(LocalProtocolError, match="only be read inside its block"):
+            await anext(items)
+
+    run_alone(loop, main)
+
+
+def test_only_an_empty_mapping_asks_every_member_and_each_false_wildcard_warns_once(caplog):
+    async def main(a):
+        @a.answers_json("echo")
+        async def echo(value):
+            return value
+
+        assert await complete(a.ask_all_json({}, "echo", 0)) == [("a", 0)]
+        assert await a.ask("a", "echo") == b"null"  # an empty request is None
+        assert caplog.messages == []
+        for tag in ("", "*", "", "*"):
+            assert await complete(a.ask_all(tag, "echo")) == []
+        assert len(caplog.messages) == 2
+
+    caplog.set_level("WARNING")
+    run_alone("trio", main)
+
+
+@on_each_loop
+def test_ask_all_lists_a_suspect_as_missing_without_calling_it(loop, monkeypatch):
+    async def main(a):
+        driver = a._driver if loop == "trio" else a._inside._driver
+        monkeypatch.setattr(type(driver.ownership), "suspects", lambda *_: ["b"])
+        a.answers("forever")(forever)
+        async with a.ask_all({}, "forever") as replies:
+            assert replies.missing["a"] is None
+            assert type(replies.missing["b"]) is PeerUnreachableError
+            assert replies.missing["b"].may_have_begun is False
+
+    run_alone(loop, main)
+
+
+def test_a_comma_in_a_tag_separates_nothing_and_a_mapping_requires_all_its_tags():
+    async def main(a):
+        a.update_tags({"zone": "z"})
+        assert a.members(tag="role=a,zone=z") == a.members(tag={"role": "a", "zone": "y"}) == ()
+        assert a.members(tag={"role": "a", "zone": "z"}) == a.members(tag="zone") == (a.local,)
+        a.update_tags({"role": "a,zone=z"})
+        assert a.members(tag="role=a,zone=z") == (a.local,)
+
+    run_alone("trio", main)
+
+
+def test_the_time_left_is_that_of_the_last_write_and_at_most_that_of_the_map(monkeypatch):
+    async def main(a):
+        keys = a.expiring("map", ttl=30)
+        assert keys.time_left("key") is None
+        keys.set("key", b"", ttl=10)
+        await trio.sleep(1)
+        assert keys.time_left("key") == pytest.approx(9, abs=0.01)
+        keys.set("key", b"", ttl=None)
+        assert keys.time_left("key") == pytest.approx(30, abs=0.01)
+
+        # This is how a key looks if its writer's clock is ahead.
+        monkeypatch.setattr(type(a._driver.expiring), "time_left", lambda *_: 31)
+        assert keys.time_left("key") == 30
+
+    run_alone("trio", main)
+
+
+def test_a_step_beyond_its_field_only_warns_in_run_cron(caplog):
+    async def main(a):
+        with trio.move_on_after(0.1):
+            await a.run_cron("job", "*/90 * * * *", forever)
+        assert "the job 'job' may run too often" in caplog.text
+
+    run_alone("trio", main)
+
+
+@pytest.mark.parametrize("remember", [True, False])
+async def test_a_seed_that_has_responded_is_kept_for_retries_unless_remember_is_false(
+    world, remember
+):
+    await world.start("a")
+    b = await world.start("b")
+    (result,) = await b.join([seed_of("a")], remember=remember)
+    assert result.joined
+    assert list(b._joiner._seeds) == ([seed_of("a")] if remember else [])
+
+
+async def test_a_member_that_has_left_still_pings_and_sends_and_is_listed_only_on_request(world):
+    a, b = await world.cluster_of("ab")
+    await b.leave()
+    assert await b.ping("a") > 0
+    with a.events() as events:
+        await b.send_reliable("a", b"reliable")
+        b.send("a", b"datagram")
+        received = [await next_of(events, MessageReceived) for _ in range(2)]
+    assert [message.payload for message in received] == [b"reliable", b"datagram"]
+    assert [member.name for member in a.members()] == ["a"]
+    assert sorted(member.name for member in a.members(all=True)) == ["a", "b"]
