@@ -232,3 +232,12 @@ def test_remote_key_changes_are_disallowed_while_plaintext_is_enabled(switch):
     assert transport.keyring.fault() == "it still sends or accepts unencrypted data"
     setattr(transport, switch, False)
     assert transport.keyring.fault() == ""
+
+
+def test_two_keys_with_one_id_never_share_a_keyring():
+    twin = Key(K2)
+    object.__setattr__(twin, "id", ID1)
+    with pytest.raises(KeyringError, match="have the same id"):
+        Keyring([K1, twin])
+    with pytest.raises(KeyringError, match="has the same id"):
+        Keyring([K1]).install(twin)

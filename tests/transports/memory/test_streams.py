@@ -317,3 +317,21 @@ async def test_a_watched_idle_stream_times_out_when_the_peer_is_cut_off(way):
         await ours.receive_some(1)
     assert classify_dial_error(caught.value) is DialFailure.TIMED_OUT
     assert 2.0 <= trio.current_time() - began <= 3.0
+
+
+async def test_a_write_without_blocking_returns_what_the_buffer_cannot_take():
+    _, ours, theirs = await connected()
+    assert ours.send_nowait(bytes(STREAM_BUFFER_BYTES - 2)) is None
+    assert ours.send_nowait(b"abc") == b"c"
+    await trio.sleep(1)
+    assert (await theirs.receive_some(STREAM_BUFFER_BYTES)).endswith(b"\0ab")
+
+
+@pytest.mark.parametrize("ending", ["eof", "closed", "closed by the peer"])
+async def test_a_write_without_blocking_leaves_an_ended_stream_to_send_all(ending):
+    _, ours, theirs = await connected()
+    await {"eof": ours.send_eof, "closed": ours.aclose, "closed by the peer": theirs.aclose}[
+        ending
+    ]()
+    await trio.sleep(1)
+    assert ours.send_nowait(b"late") == b"late"
