@@ -55,8 +55,9 @@ def test_a_key_cannot_be_pickled():
 
 def test_the_store_lists_secrets_with_the_primary_first():
     ring = Keyring([K1, K2])
+    store = KeyringStore(ring, lambda: "")
     ring.use(K2)
-    assert KeyringStore(ring, str).secrets() == (K2, K1)
+    assert store.secrets() == (K2, K1)
 
 
 def test_a_subkey_has_the_size_of_its_key_unless_another_is_given():

@@ -43,8 +43,10 @@ async def test_streams_use_an_added_address_in_both_directions():
     assert (await b.accept_stream())[1].host == "extra"
     await b.open_stream(Address("extra", 7946))
     assert (await a.accept_stream())[1].host == "b"
-    network.cut(b, a)
-    assert await hangs(b.open_stream, Address("extra", 7946))
+    for link in ((a, b), (b, a)):
+        network.cut(*link)
+        assert await hangs(b.open_stream, Address("extra", 7946))
+        network.heal()
 
 
 async def test_a_shared_address_leads_each_owner_to_itself_and_others_to_the_first():
