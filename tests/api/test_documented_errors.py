@@ -165,7 +165,11 @@ MISTAKES = {
         "a boolean ttl": lambda a: a.expiring("other", ttl=True),
         "a boolean period": lambda a: a.add_every("job", True, forever),
         "half an owner": lambda a: a.owners("key", 1.5),
-        "an owner of bytes": lambda a: a.ask_owner(b"key", "echo"),
+    },
+    (TypeError, "key must be text"): {
+        "owners": lambda a: a.owners(b"key"),
+        "ask_owner": lambda a: a.ask_owner(b"key", "echo"),
+        "a job": lambda a: a.add_singleton(b"key", forever),
     },
 }
 

@@ -1,11 +1,25 @@
 """What the API's docstrings promise for the less usual arguments, orders and states."""
 
+from types import SimpleNamespace
+
 import pytest
 import trio
+from trio.testing import wait_all_tasks_blocked
 
-from tests.api.lone import complete, forever, on_each_loop, run_alone
-from tests.runtime.world import next_of, seed_of
-from trio_gossip import AnswerError, LocalProtocolError, MessageReceived, PeerUnreachableError
+from tests.api.lone import complete, driver_of, forever, on_each_loop, run_alone
+from tests.runtime.world import next_of, seed_of, until
+from trio_gossip import (
+    AnswerError,
+    Call,
+    ClusterShared,
+    LocalProtocolError,
+    MessageReceived,
+    PeerUnreachableError,
+)
+from trio_gossip.services._state.commands import StateBringBack
+from trio_gossip_transports import Key
+
+DOUBLE = Call("double", int, int)
 
 
 @on_each_loop
@@ -64,8 +78,7 @@ def test_only_an_empty_mapping_asks_every_member_and_each_false_wildcard_warns_o
 @on_each_loop
 def test_ask_all_lists_a_suspect_as_missing_without_calling_it(loop, monkeypatch):
     async def main(a):
-        driver = a._driver if loop == "trio" else a._inside._driver
-        monkeypatch.setattr(type(driver.ownership), "suspects", lambda *_: ["b"])
+        monkeypatch.setattr(type(driver_of(a).ownership), "suspects", lambda *_: ["b"])
         a.answers("forever")(forever)
         async with a.ask_all({}, "forever") as replies:
             assert replies.missing["a"] is None
@@ -134,3 +147,87 @@ async def test_a_member_that_has_left_still_pings_and_sends_and_is_listed_only_o
     assert [message.payload for message in received] == [b"reliable", b"datagram"]
     assert [member.name for member in a.members()] == ["a"]
     assert sorted(member.name for member in a.members(all=True)) == ["a", "b"]
+
+
+def test_the_state_of_a_member_is_read_by_its_name_or_its_record_and_sorted_by_key():
+    async def main(a):
+        for key in ("b", "a", "deleted"):
+            a.state.set_text(key, key)
+        assert (a.state.delete("deleted"), a.state.delete("deleted")) == (True, False)
+        for member in (None, "a", a.local):
+            assert a.state.get("a", member) == b"a"
+            assert [item.key for item in a.state.items("", member)] == ["a", "b"]
+        assert a.state.get("a", "other") is None
+        assert a.state.items("", "other") == []
+
+    run_alone("trio", main)
+
+
+async def test_the_items_of_the_state_are_those_of_all_members_unless_one_is_named(world):
+    a, b = await world.cluster_of("ab")
+    for member in (b, a):
+        member.state.set("key", b"")
+    await until(lambda: b.state.get("key", "a") is not None)
+    assert [item.owner for item in b.state.items()] == ["a", "b"]
+    assert [item.owner for item in b.state.items(member="a")] == ["a"]
+
+
+def test_restore_takes_the_named_keys_or_all_and_none_if_one_is_not_set_aside():
+    restored = []
+    driver = SimpleNamespace(
+        stopped=False,
+        state=SimpleNamespace(shared=SimpleNamespace(aside=dict.fromkeys("zyx"))),
+        engine=SimpleNamespace(call_service=None),
+        submit=lambda _function, _service, command: restored.append(command),
+    )
+    shared = ClusterShared(driver)
+    with pytest.raises(LocalProtocolError, match="'other'"):
+        shared.restore("x", "other")
+    assert shared.restore("z", "x", "z") == ["x", "z"]
+    assert shared.restore() == ["x", "y", "z"]
+    assert restored == [StateBringBack(["x", "z"]), StateBringBack(["x", "y", "z"])]
+
+
+def test_only_the_first_erasure_of_the_tags_is_reported(monkeypatch):
+    remarks = []
+
+    async def main(a):
+        # The log has a rate limit of its own, which would hide a second warning.
+        monkeypatch.setattr(a._driver, "remark", remarks.append)
+        for meta in (b"other", b"?role=a", b""):
+            a.update_meta(meta)
+            assert len(remarks) == 1
+
+    run_alone("trio", main)
+
+
+def test_the_statistics_count_keys_and_unread_messages():
+    async def main(a):
+        await a.keys.install(Key.generate())
+        with a.subscribe("topic") as messages:
+            a.publish("topic", bytes(1000))
+            await wait_all_tasks_blocked()
+            statistics = a.statistics()
+            assert (statistics.keys, statistics.silent_seeds) == (2, 0)
+            assert statistics.topic_unread_bytes >= 1000
+            await anext(messages)
+            assert a.statistics().topic_unread_bytes == 0
+
+    run_alone("trio", main)
+
+
+@on_each_loop
+def test_an_empty_response_is_none_and_a_declared_call_reaches_all_members(loop):
+    async def main(a):
+        @a.answers("nothing")
+        async def nothing(_):
+            pass
+
+        @a.answers(DOUBLE)
+        async def double(number):
+            return 2 * number
+
+        assert await a.ask_json("a", "nothing") is None
+        assert await complete(a.ask_all({}, DOUBLE, 2)) == [("a", 4)]
+
+    run_alone(loop, main)

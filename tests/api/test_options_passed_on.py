@@ -5,10 +5,11 @@ from functools import partial
 import attrs
 import pytest
 
-from tests.api.lone import complete, error_of, forever, on_each_loop, run_alone
+from tests.api.lone import complete, driver_of, error_of, forever, on_each_loop, run_alone
 from trio_gossip import Call, CallTimeoutError, QuestionRefusedError, StreamCall
 from trio_gossip._api import calls
 from trio_gossip._runtime.jobs.runners import Runners
+from trio_gossip._runtime.replicas.registry import Replicas
 from trio_gossip.services._jobs.job import JobSpec
 
 SOON = 0.001
@@ -154,3 +155,34 @@ def test_each_option_of_a_job_reaches_its_spec_and_no_other_field(loop, offer):
             assert cron.schedule.text == ascii("0 3 * * * Europe/Berlin")
 
     run_alone(loop, main)
+
+
+@on_each_loop
+def test_each_option_of_a_replica_is_passed_on_and_saving_without_a_store_warns(
+    loop, monkeypatch, caplog
+):
+    starts = []
+
+    async def start(_self, _program, seconds, *, is_required, store):
+        starts.append((seconds, is_required, store))
+
+    monkeypatch.setattr(Replicas, "start", start)
+
+    async def main(a):
+        replicate = partial(a.replicate, "words", snapshot=bytes, merge=len)
+        with monkeypatch.context() as patch:
+            patch.setattr(driver_of(a), "store", "the store")
+            await replicate()
+            await replicate(timeout=None, save=True)
+        await replicate(timeout=5, required=False)
+        assert "kept only in memory" not in caplog.text
+        await replicate(save=True)
+
+    run_alone(loop, main)
+    assert starts == [
+        (60, True, None),
+        (None, True, "the store"),
+        (5, False, None),
+        (60, True, None),
+    ]
+    assert "kept only in memory" in caplog.text
