@@ -54,7 +54,8 @@ def native_ends():
     acceptor = StreamSealer(Keyring([K1]), accepted=True)
     acceptor.feed_untrusted(opener.outgoing)
     opener.feed_untrusted(acceptor.outgoing)
-    acceptor.feed_untrusted(opener.seal(b"proof"))
+    assert opener.ready
+    assert acceptor.feed_untrusted(opener.seal(b"proof")) == b"proof"
     opener.outgoing = b""
     acceptor.outgoing = b""
     return opener, acceptor

@@ -111,6 +111,7 @@ def detach(data: bytes) -> tuple[bytes, Marks | None, bool]:
     """
     body = data.rstrip()  # twice as fast as naming the two characters of marks
     space = data[len(body) :]
+    # Fast path: `split_marks` would find no marks either.
     if not space:
         return data, None, False
     if len(space) < _SHORT_SPACE and (decoded := _decode_short(space)):
