@@ -83,7 +83,7 @@ class ErrorQueue:
 
         The socket stays readable while errors remain, so the caller is woken again for the rest.
         """
-        if sys.platform != "linux" or not self.is_enabled:
+        if sys.platform != "linux" or not self.is_enabled:  # the first is for type checkers
             return 0
         for number in range(ERRORS_PER_READ):
             try:
