@@ -1,6 +1,7 @@
 """When a member counts as behind, whom it asks and fetches from, and what it tells its peers."""
 
 import math
+from collections.abc import Container
 
 import attrs
 import pytest
@@ -9,7 +10,12 @@ from tests.services.state.scripted import OWN_LIFE, ScriptedHost
 from trio_gossip.services._state.catch_up import INTRODUCTION_SECONDS, YOUNG_SECONDS, CatchUp, Lack
 from trio_gossip.services._state.records import Scope
 from trio_gossip.services._state.status import CatchUpPhase, PeerStatus, encode_status
-from trio_gossip.services._state.wait import PATIENCE_SECONDS, STALL_SECONDS, WAIT_SECONDS_MAX
+from trio_gossip.services._state.wait import (
+    FIRST_POLL_SECONDS,
+    PATIENCE_SECONDS,
+    STALL_SECONDS,
+    WAIT_SECONDS_MAX,
+)
 from trio_gossip.services._state.wire import parse_update_untrusted
 
 SAME = PeerStatus(phase=CatchUpPhase.SETTLED)
@@ -595,3 +601,68 @@ def test_after_the_time_limit_a_transfer_may_finish_but_no_other_peer_is_asked()
     member.run(PATIENCE_SECONDS)
     assert member.is_behind
     assert not member.asked
+
+
+# -- members that have gone -------------------------------------------------------------
+
+
+def test_the_latest_peer_that_is_still_there_is_asked_first():
+    member = Member("a", "b")
+    for name in "cde":
+        member.meet(name)
+    member.lose("e")
+    member.catch_up.on_writes_missed(())
+    member.run(FIRST_POLL_SECONDS)
+    assert member.asked == ["d"]
+
+
+def test_a_fellow_that_has_gone_is_no_fellow_when_it_returns():
+    member = Member("a", "b", "c")
+    for name in "bc":
+        member.catch_up.on_seed_responded(name, SAME)
+    member.lose("b")
+    member.meet("b")
+    member.catch_up.on_status_received("b", OLD_STATE)
+    assert not member.is_behind
+    member.catch_up.on_seed_responded("a", OLD_STATE)
+    assert [name for name, _ in member.sent] == ["c"]
+
+
+def test_a_witness_that_has_gone_is_not_awaited():
+    member = Member("a", "b")
+    member.catch_up.on_writes_missed(["a", "b"])
+    member.lose("a")
+    member.run(POLL, b=SAME)
+    assert not member.is_behind
+
+
+@pytest.mark.parametrize("status", [None, DIFFERENT], ids=["source", "transfer"])
+def test_another_peer_is_asked_at_once_if_the_awaited_one_has_gone(status):
+    member = doubting("a", "b")
+    if status is not None:
+        member.run(POLL, a=status)
+        member.catch_up.on_writes_missed(())  # so that it is no longer the source
+    member.lose("a")
+    member.run(0)
+    assert member.asked == ["b"]
+
+
+def test_no_table_keeps_the_name_of_a_member_that_has_gone():
+    member = Member("a", "b")
+    member.meet("gone")
+    member.catch_up.on_writes_missed(["gone"])
+    member.catch_up.on_seed_responded("gone", UNREAD)
+    member.catch_up.on_seed_responded("gone", DIFFERENT)
+
+    def tables_with_the_name():
+        fields = vars(member.catch_up) | vars(member.catch_up._wait)
+        return {
+            field
+            for field, value in fields.items()
+            if value == "gone" or (isinstance(value, Container) and "gone" in value)
+        }
+
+    expected = {"_recent", "_fellows", "_unread", "source", "witnesses", "transfers"}
+    assert tables_with_the_name() == expected
+    member.lose("gone")
+    assert tables_with_the_name() == set()
