@@ -93,3 +93,11 @@ def test_the_pause_grows_with_the_own_snapshot_or_the_saved_one(saving):
     assert saving.pause == 4
     saving.on_saved(Save(bytes(2_000_000), b"large", frozenset()), listing(7))
     assert saving.pause == 3
+
+
+def test_a_look_at_an_unchanged_file_neither_causes_a_write_nor_counts_as_a_rest(saving):
+    replaced = listing(6, theirs="stranger")
+    for _ in range(RESTS_MAX + 1):
+        assert saving.look(replaced)
+    assert not saving.needs_write(OURS)
+    assert not saving.look(listing(7, next="peer"))
