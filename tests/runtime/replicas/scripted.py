@@ -122,7 +122,12 @@ class Hub:
         await wait_all_tasks_blocked()
 
     def __aiter__(self):
-        return self._receiver
+        return self
+
+    async def __anext__(self):
+        """Return an item that has arrived without letting other tasks run, as a real one may."""
+        arrived = self._pop_arrived(1)
+        return arrived[0] if arrived else await self._receiver.receive()
 
     def _pop_arrived(self, limit):
         count = min(limit, self._receiver.statistics().current_buffer_used)

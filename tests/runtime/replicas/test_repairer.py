@@ -17,6 +17,7 @@ from trio_gossip import (
     TopicMessage,
 )
 from trio_gossip._runtime.replicas.repairer import GREETINGS_MAX
+from trio_gossip._runtime.replicas.replicator import _BATCH_DELTAS
 from trio_gossip.services._replicas.repairs import EXCHANGE_SECONDS, GATHER_SECONDS, UNREACHED_MAX
 from trio_gossip.services._replicas.wire import (
     Status,
@@ -46,6 +47,19 @@ async def test_only_the_deltas_of_peers_are_merged(me, autojump_clock):
     await me.hub.deliver(*items)
     await trio.sleep(SOON)
     assert (me.process.words, me.client.calls) == ({b"1", b"3"}, [])
+
+
+async def test_other_tasks_run_between_the_batches_of_a_backlog(me, autojump_clock):
+    await me.hold()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(
+            me.hub.deliver, *(delta("a", b"%d" % n) for n in range(4 * _BATCH_DELTAS))
+        )
+        for _ in range(10):
+            await trio.lowlevel.checkpoint()
+            if me.process.words:
+                break
+        assert len(me.process.words) in (_BATCH_DELTAS, 2 * _BATCH_DELTAS)
 
 
 async def test_a_gap_starts_a_repair_on_both_sides(me, autojump_clock):

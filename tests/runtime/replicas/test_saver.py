@@ -4,6 +4,7 @@ import pytest
 import trio
 
 from tests.clocks import START
+from tests.runtime.replicas.deployment import Process
 from tests.runtime.replicas.scripted import NAME, PATIENCE, Holder, snapshot_of
 from trio_gossip import CallTimeoutError, LocalProtocolError, MemberState
 from trio_gossip._runtime.replicas.program import Program
@@ -22,6 +23,19 @@ THEIRS = snapshot_of(b"theirs")
 
 
 # -- starting ---------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("save", [False, True])
+@pytest.mark.parametrize("path", [None, "gossip.db"])
+async def test_a_replica_is_saved_only_on_request_and_warns_if_there_is_no_store(
+    gossip_network, caplog, save, path
+):
+    process = Process("a")
+    async with gossip_network.cluster("a", store=path) as process.cluster:
+        await process.replicate(save=save)
+        is_saved = process.replica._replicator._saver is not None
+    assert is_saved == (save and path is not None)
+    assert ("is kept only in memory" in caplog.text) == (save and path is None)
 
 
 async def test_a_start_waits_for_the_saved_state_however_slow_its_merge_is(

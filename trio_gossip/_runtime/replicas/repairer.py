@@ -78,6 +78,7 @@ class Repairer:
         async with ProtectedNursery() as nursery:
             self._greetings = nursery
             try:
+                # Only a load from a holder leaves something unsent; the first test is for the type.
                 if loaded.holder is not None and loaded.unsent is not None:
                     await self._push_initial(loaded.holder, loaded.unsent)
                 # A delta from before the subscription may have reached the holder after our pull.

@@ -157,7 +157,7 @@ class Repairs:
 
     def on_failure(self, peer: str | None, now: float) -> None:
         """Repeat an exchange that has failed, ever more rarely, since each may cost snapshots."""
-        if peer is not None:
+        if peer is not None:  # only for the type: no peer's rank depends on a key of None
             self._failed_at[peer] = now
         self._retry(now)
 

@@ -63,7 +63,7 @@ class Search:
         self._results[peer] = result
         if result in self._wanted:
             self.has_candidate = True
-        if self.has_candidate:
+        if self.has_candidate:  # a fast path: without a candidate, nobody would be chosen
             self.found = self._choose()
 
     def _choose(self) -> str | None:
