@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager, suppress
 import anyio
 import pytest
 
+from tests.clocks import START
 from trio_gossip import BlockingCluster, CallTimeoutError, open_member, start_member
 from trio_gossip._api import stream_reader
 from trio_gossip._api.blocking import backends, topics
@@ -30,7 +31,7 @@ class Work:
     """The program's work on the items, and the turn of the loop in which each was done."""
 
     def __init__(self):
-        self.now = 0.0
+        self.now = START
         self.item_seconds = ITEM_SECONDS
         self.done = []
         self.per_turn = Counter()

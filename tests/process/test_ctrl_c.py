@@ -8,6 +8,7 @@ import pytest
 import trio
 import trio.testing
 
+from tests.clocks import START
 from trio_gossip import (
     AnswerError,
     Call,
@@ -46,7 +47,7 @@ class Keyboard:
 @pytest.fixture
 def keyboard(monkeypatch):
     keyboard = Keyboard()
-    monkeypatch.setattr(ctrl_c, "monotonic", lambda: keyboard.now)
+    monkeypatch.setattr(ctrl_c, "monotonic", lambda: START + keyboard.now)
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
     yield keyboard
     assert signal.signal(signal.SIGINT, before) is signal.default_int_handler

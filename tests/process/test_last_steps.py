@@ -11,6 +11,7 @@ from unittest.mock import patch
 import pytest
 import trio
 
+from tests.clocks import START
 from trio_gossip._process import program_end, signals
 
 
@@ -140,7 +141,7 @@ def test_a_thread_that_offers_a_job_just_after_the_main_thread_ends_leaves_the_d
 ):
     threads = Threads()
     monkeypatch.setattr(program_end, "threading", threads)
-    monkeypatch.setattr(program_end, "monotonic", lambda: threads.now)
+    monkeypatch.setattr(program_end, "monotonic", lambda: START + threads.now)
     drains = []
     program = program_end.Program()
     program.watch([SimpleNamespace(finish_work_at_exit=lambda: drains.append(threads.now))])

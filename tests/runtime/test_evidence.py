@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from tests.clocks import START
 from tests.runtime.world import host_of, seed_of
 from tests.runtime.wrapping import WrappedTransport
 from trio_gossip import Address, JoinError
@@ -140,7 +141,7 @@ async def test_a_flood_of_port_closed_errors_is_rate_limited_and_counted(world):
 class ManualClock:
     """A clock that the test advances manually."""
 
-    now = 1000.0
+    now = START
 
     def __call__(self):
         return self.now

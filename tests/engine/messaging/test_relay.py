@@ -27,7 +27,7 @@ class Relayer:
         self.engine = Engine(config, me, rng=random.Random(1), packet_limit=1400, incarnation=1)
         self.now = START
         self.sent, self.targets, self.delivered = [], set(), []
-        self.handle_outputs(self.engine.start(now=0.0))
+        self.handle_outputs(self.engine.start(now=self.now))
         for peer in peers:
             self.receive(Alive(1, peer.host, peer, b"", bytes((1, 5, 2, 0, 0, 0))), source=peer)
         self.run(3)

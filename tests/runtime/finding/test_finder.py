@@ -143,7 +143,7 @@ async def test_a_seed_on_this_host_is_reported_unless_its_own_member_is_known_to
     autojump_clock, host, event_type, evidence, port, is_reported
 ):
     finder = finder_of(host, SEED)
-    finder.finding.set_seeds({"seed": [Address(HERE, 9000)]}, 0.0)
+    finder.finding.set_seeds({"seed": [Address(HERE, 9000)]}, START)
     finder.member_changed(MemberJoined(host.engine.put("a", HERE, port)))
     gone = host.engine.put("a", HERE, port, state=MemberState.LEFT)
     finder.member_changed(event_type(gone, evidence=evidence))

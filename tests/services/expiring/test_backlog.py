@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from tests.clocks import START
 from tests.services.expiring.peers import SKEW, TTL, Link, Peer, newcomer
 from trio_gossip.services._expiring.backlog import OVERLOAD_SECONDS, Backlog, Lag
 from trio_gossip.services._expiring.channels import (
@@ -250,9 +251,9 @@ def test_a_writer_that_waits_for_its_comparison_hears_of_the_one_that_runs():
     intake = Intake(me.counted.append)
     intake.add(running.receiver)
     intake.add(waiting.receiver)
-    intake.advance(0)
+    intake.advance(START)
     running.step()
-    intake.advance(0.5)
+    intake.advance(START + 0.5)
     waiting.settle()
     assert (waiting.receiver.phase, waiting.sender.chunks) == (ComparisonPhase.DUE, 1)
 

@@ -186,10 +186,10 @@ def test_only_a_sound_peer_makes_up_for_a_silent_one(
     intake, link = Intake(me.counted.append), Link(a, me)
     intake.receivers |= {"silent": Receiver(me, "silent"), "a": link.receiver}
     for now, names in ((0, ["a", "silent"]), (0.5, ["a", "silent"]), (1, ["silent"]), (2, awaited)):
-        intake.advance(now)
+        intake.advance(START + now)
         link.settle()
-        assert intake.awaited(["a", "silent"], now) == names
-    intake.advance(1 + COMPARE_SECONDS)
+        assert intake.awaited(["a", "silent"], START + now) == names
+    intake.advance(START + 1 + COMPARE_SECONDS)
     assert link.receiver.is_comparing
 
 

@@ -32,7 +32,7 @@ class Reader:
         """Return the peers with which a comparison starts after that time."""
         self.me.now += seconds
         idle = [each for each in self.intake.receivers.values() if not each.is_comparing]
-        self.intake.advance(self.me.now)
+        self.intake.advance(self.me.running_time())
         started = [receiver for receiver in idle if receiver.is_comparing]
         for receiver in started:
             if receiver.peer not in self.silent:

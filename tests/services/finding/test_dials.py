@@ -4,6 +4,7 @@ import math
 
 import pytest
 
+from tests.clocks import START
 from tests.services.finding.table import (
     CLOSED,
     ELSEWHERE,
@@ -44,16 +45,16 @@ def search_of(beacons, *, place=None, peers=None, is_join=True, **options):
     search = Search(place or Place(SEED), peers or knowing(), plan, is_join=is_join, **options)
     for port, beacon in beacons.items():
         if beacon is not SILENT:
-            search.survey.on_beacon(port, beacon, 0.0)
+            search.survey.on_beacon(port, beacon, START)
     return search
 
 
-def end_dial(search, port, error=None, now=0.0):
+def end_dial(search, port, error=None, now=START):
     result = JoinResult(SEED, error=error) if error else JoinResult(SEED, Address(SEED, port), 1)
     search.on_dial(port, result, now)
 
 
-def dial_all(search, error=None, now=0.0):
+def dial_all(search, error=None, now=START):
     """End each dial of a search in the same way, and return the dialled ports."""
     dialled = []
     while ports := search.advance(now):
@@ -66,7 +67,7 @@ def dial_all(search, error=None, now=0.0):
 
 def refusing_place():
     place = Place(SEED)
-    place.record_failure(FIRST, READY, WRONG_KEY, 0.0, is_named=True)
+    place.record_failure(FIRST, READY, WRONG_KEY, START, is_named=True)
     return place
 
 
@@ -75,7 +76,7 @@ def refusing_place():
 
 @pytest.mark.parametrize(
     ("is_join", "now", "dialled"),
-    [(False, 0.0, []), (False, REDIAL_SECONDS, [FIRST]), (True, 0.0, [FIRST])],
+    [(False, START, []), (False, START + REDIAL_SECONDS, [FIRST]), (True, START, [FIRST])],
 )
 def test_the_pause_after_a_failed_dial_holds_back_a_round_but_not_a_join(is_join, now, dialled):
     search = search_of({FIRST: READY}, place=refusing_place(), is_join=is_join)
@@ -113,17 +114,18 @@ def test_all_neighbours_are_joined_unless_that_could_adopt_two_names(cluster_id,
 def test_a_starting_member_is_held_back_while_it_dials_a_ready_one():
     place = Place(SEED)
     search = search_of({FIRST: READY}, place=place)
-    assert search.advance(0.0) == [FIRST]
-    assert place.refusals[FIRST].outranks(None, 0.0)
+    assert search.advance(START) == [FIRST]
+    assert place.refusals[FIRST].outranks(None, START)
 
 
 @pytest.mark.parametrize(
-    ("name", "seconds", "until"), [("a", 30, 31.0), ("a", 0, -math.inf), ("unknown", 30, -math.inf)]
+    ("name", "seconds", "until"),
+    [("a", 30, START + 31.0), ("a", 0, -math.inf), ("unknown", 30, -math.inf)],
 )
 def test_only_a_known_member_that_waits_passes_a_wait_on(name, seconds, until):
     place = Place(SEED)
     beacon = beacon_of(name, established_ms=0, wait_seconds=seconds)
-    dial_all(search_of({FIRST: beacon}, place=place, peers=knowing(a=SEED)), now=1.0)
+    dial_all(search_of({FIRST: beacon}, place=place, peers=knowing(a=SEED)), now=START + 1.0)
     assert place.wait_until == until
 
 
@@ -155,12 +157,12 @@ def test_a_known_silent_member_is_dialled_only_if_a_join_needs_a_result(is_join,
 
 def test_silent_processes_are_waited_for_until_one_is_joined():
     search = search_of(dict.fromkeys([FIRST, SECOND, THIRD], SILENT))
-    assert search.advance(0.0) == [FIRST, SECOND, THIRD]
+    assert search.advance(START) == [FIRST, SECOND, THIRD]
     end_dial(search, FIRST, TIMEOUT)
-    search.advance(0.0)
+    search.advance(START)
     assert search.step is not SearchStep.DONE
     end_dial(search, SECOND)
-    search.advance(0.0)
+    search.advance(START)
     assert search.step is SearchStep.DONE
 
 
@@ -174,8 +176,8 @@ def test_a_join_gives_up_early_only_on_a_paused_process_of_another_application(s
     elif signpost == "names it":
         search.survey.on_connect(SIGNPOST, None)
         search.survey.on_signpost(SIGNPOST, FIRST)
-    assert search.advance(0.0) == [FIRST]
-    search.advance(STRANGER_DIAL_SECONDS)
+    assert search.advance(START) == [FIRST]
+    search.advance(START + STRANGER_DIAL_SECONDS)
     assert (search.step is SearchStep.DONE) is gives_up
 
 
@@ -210,7 +212,7 @@ def test_a_member_that_fails_to_dial_itself_is_not_refused():
 def test_a_late_result_of_a_silent_process_does_not_cut_off_a_members_dial_of_itself():
     search = search_of({FIRST: OWN, SECOND: SILENT})
     search.survey.on_connect(SIGNPOST, CLOSED)
-    assert search.advance(0.0) == [SECOND]
+    assert search.advance(START) == [SECOND]
     now = search.deadline
     assert search.advance(now) == [FIRST]
     end_dial(search, SECOND, now=now)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.clocks import START
 from tests.services.finding.table import (
     CLOSED,
     FIRST,
@@ -20,7 +21,7 @@ def packets_of(prober, plan, *, is_up=True, responding=()):
     """Survey a host whose ports are all closed, except the responding ones."""
     survey = Survey(plan, lambda *_: False)
     packets = []
-    now = 0.0
+    now = START
     while survey.phase is not SurveyPhase.DONE:
         probes = survey.advance(now)
         for port in probes.query:
@@ -37,10 +38,10 @@ def packets_of(prober, plan, *, is_up=True, responding=()):
 
 
 def join(prober, *, is_up=True):
-    return packets_of(prober, prober.plan([], [SIGNPOST], 0.0, JOIN_SECONDS), is_up=is_up)
+    return packets_of(prober, prober.plan([], [SIGNPOST], START, JOIN_SECONDS), is_up=is_up)
 
 
-def run_round(prober, now=1.0, *, is_up=True):
+def run_round(prober, now=START + 1.0, *, is_up=True):
     return packets_of(prober, prober.plan([], [SIGNPOST], now, None), is_up=is_up)
 
 
@@ -48,7 +49,7 @@ def test_the_rounds_send_an_empty_host_one_packet_each_at_first_and_sweep_it_lat
     prober = Prober(None)
     join(prober)
     assert [len(run_round(prober)) for _ in range(3)] == [1, 1, 1]
-    assert len(run_round(prober, FRUGAL_SECONDS)) > 10
+    assert len(run_round(prober, START + FRUGAL_SECONDS)) > 10
 
 
 def test_a_second_join_searches_as_thoroughly_as_the_first():
@@ -103,18 +104,18 @@ def test_a_round_of_the_own_host_reads_the_signpost_although_all_tested_ports_re
 
 def test_a_dropped_wave_does_not_lengthen_the_wait_for_the_next():
     survey = Survey(SurveyPlan(waves=[[1], [2]], connect_ports={1, 2}), lambda *_: False)
-    survey.advance(0.0)
-    wait = survey.deadline
-    assert survey.advance(wait).connect == [2]
-    assert survey.deadline == pytest.approx(2 * wait)
+    survey.advance(START)
+    wait = survey.deadline - START
+    assert survey.advance(START + wait).connect == [2]
+    assert survey.deadline - START == pytest.approx(2 * wait)
 
 
 @pytest.mark.parametrize(("timeout", "waits"), [(None, True), (JOIN_SECONDS, False)])
 def test_a_round_waits_for_a_late_beacon_but_a_join_does_not(timeout, waits):
-    survey = Survey(Prober(FIRST).plan([FIRST], [], 0.0, timeout), lambda *_: False)
-    now = 0.0
+    survey = Survey(Prober(FIRST).plan([FIRST], [], START, timeout), lambda *_: False)
+    now = START
     while survey.phase is not SurveyPhase.DONE:
         for port in survey.advance(now).connect:
             survey.on_connect(port, CLOSED)
         now = max(now, survey.deadline)
-    assert (now > SILENT_SECONDS) is waits
+    assert (now > START + SILENT_SECONDS) is waits

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.clocks import START
 from tests.services.finding.table import beacon_of, knowing
 from trio_gossip import Address, JoinResult, NameTakenError, RemoteProtocolError
 from trio_gossip._model.failures import RefusalReason
@@ -30,11 +31,11 @@ def result_of(dials):
     peers = Peers(table, listens_on=lambda _: False, is_local=lambda _: False)
     search = Search(Place(HOST), peers, SurveyPlan(), is_join=True)
     for port in PORTS:
-        search.survey.on_beacon(port, Beacon(Kinship.SAME, True, b"%8d" % port), 0.0)
+        search.survey.on_beacon(port, Beacon(Kinship.SAME, True, b"%8d" % port), START)
     for result in dials:
-        (port,) = search.advance(0.0)
-        search.on_dial(port, result, 0.0)
-    assert search.advance(0.0) == []
+        (port,) = search.advance(START)
+        search.on_dial(port, result, START)
+    assert search.advance(START) == []
     return search.result(str)
 
 
@@ -60,7 +61,7 @@ def test_a_leave_contradicts_the_beacon_of_an_established_member(
     established_ms, reason, is_contradictory
 ):
     search = Search(Place(HOST), knowing(), SurveyPlan(), is_join=True)
-    search.survey.on_beacon(PORTS[0], beacon_of("a", established_ms=established_ms), 0.0)
-    (port,) = search.advance(0.0)
-    search.on_dial(port, JoinResult(HOST, error=refusal_error("refused", reason, "")), 0.0)
+    search.survey.on_beacon(PORTS[0], beacon_of("a", established_ms=established_ms), START)
+    (port,) = search.advance(START)
+    search.on_dial(port, JoinResult(HOST, error=refusal_error("refused", reason, "")), START)
     assert search.is_contradictory is is_contradictory

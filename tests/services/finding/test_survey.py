@@ -4,6 +4,7 @@ import errno
 
 import pytest
 
+from tests.clocks import START
 from trio_gossip import DialFailure, NameTakenError, PeerUnreachableError
 from trio_gossip._model.errors import NameHeldError
 from trio_gossip._model.failures import RefusalReason
@@ -23,7 +24,7 @@ PLAN = SurveyPlan(10.0, [[1]], 1, **WAVES, member_ports=PORTS, is_thorough=True)
 
 def play(plan, ports, *, is_up=True):
     """Survey a host whose open ports have a beacon, a signpost's number, or None for silence."""
-    survey, now, log = Survey(plan, lambda _, beacon: beacon == OURS), 0.0, []
+    survey, now, log = Survey(plan, lambda _, beacon: beacon == OURS), START, []
     while survey.phase is not SurveyPhase.DONE:
         to_query, to_connect = survey.advance(now)
         log.append((survey.phase, [*to_query, *to_connect]))
@@ -35,7 +36,7 @@ def play(plan, ports, *, is_up=True):
             if port == SIGNPOST and ports.get(port):
                 survey.on_signpost(port, ports[port])
         now = now if to_connect and is_up else max(now, survey.deadline)
-    return survey, [(phase, ports) for phase, ports in log if ports], now
+    return survey, [(phase, ports) for phase, ports in log if ports], now - START
 
 
 def test_a_member_on_the_first_port_takes_one_packet():
@@ -90,7 +91,7 @@ def test_a_survey_of_known_processes_ends_with_the_last_response():
 def test_a_late_last_response_does_not_leave_a_signpost_half_read():
     plan = PLAN._replace(knock=None, known_open=[1])
     survey = Survey(plan, lambda *_: False)
-    survey.advance(0.0)
+    survey.advance(START)
     now = survey.deadline
     assert survey.advance(now).connect == [SIGNPOST]
     survey.on_connect(SIGNPOST, None)

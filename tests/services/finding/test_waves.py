@@ -4,6 +4,7 @@ import errno
 
 import pytest
 
+from tests.clocks import START
 from trio_gossip._model.seeds import NEAR_PORTS, member_ports
 from trio_gossip.services._finding.ports import Prober
 from trio_gossip.services._finding.survey import Survey, SurveyPlan
@@ -14,10 +15,10 @@ SIGNPOST = 99
 
 def wait_for_a_dropped_wave(knock_seconds):
     survey = Survey(SurveyPlan(10.0, knock=1, waves=[[2]], connect_ports={2}), lambda *_: False)
-    assert survey.advance(0.0).connect == [1]
+    assert survey.advance(START).connect == [1]
     survey.on_connect(1, CLOSED)
-    assert survey.advance(knock_seconds).connect == [2]
-    return survey.deadline - knock_seconds
+    assert survey.advance(START + knock_seconds).connect == [2]
+    return survey.deadline - START - knock_seconds
 
 
 def test_a_wave_waits_for_a_distant_host():
@@ -32,10 +33,10 @@ def test_a_knock_that_the_kernel_had_to_repeat_does_not_slow_down_the_waves():
 def test_a_signpost_leads_only_to_a_port_that_a_member_may_have(named, queried):
     ports = {"connect_ports": {SIGNPOST}, "signposts": [SIGNPOST], "member_ports": [1, 2]}
     survey = Survey(SurveyPlan(10.0, waves=[[SIGNPOST]], **ports), lambda *_: False)
-    survey.advance(0.0)
+    survey.advance(START)
     survey.on_connect(SIGNPOST, None)
     survey.on_signpost(SIGNPOST, named)  # 21331 is the "SS" of another program's greeting
-    assert list(survey.advance(0.0).query) == queried
+    assert list(survey.advance(START).query) == queried
     assert survey.silent == queried
 
 

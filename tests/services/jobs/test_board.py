@@ -5,6 +5,7 @@ import random
 import attrs
 import pytest
 
+from tests.clocks import START
 from tests.services.jobs.boards import Boards
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.members import MemberState
@@ -197,10 +198,10 @@ def test_a_join_does_not_reevaluate_idle_jobs(monkeypatch):
 def test_the_number_of_jobs_is_bounded(monkeypatch):
     monkeypatch.setattr(board_module, "ROWS_MAX", 2)
     board = Boards("a").boards["a"]
-    board.offer(SPECS[0], 0.0)
-    board.offer(SPECS[1], 0.0)
+    board.offer(SPECS[0], START)
+    board.offer(SPECS[1], START)
     with pytest.raises(LocalProtocolError, match="at most 2 jobs"):
-        board.offer(SPECS[2], 0.0)
+        board.offer(SPECS[2], START)
 
 
 def test_a_new_job_displaces_the_oldest_that_has_returned(monkeypatch):
@@ -208,8 +209,8 @@ def test_a_new_job_displaces_the_oldest_that_has_returned(monkeypatch):
     board, displaced = Boards("a").boards["a"], []
     board.on_displaced = displaced.append
     for key in "xyz":
-        board.withdraw(board.offer(JobSpec(key), 0.0), is_done=True)
-        board.decide(0.0)
+        board.withdraw(board.offer(JobSpec(key), START), is_done=True)
+        board.decide(START)
     assert [job.spec.key for job in (*displaced, *board.jobs.values())] == [*"xyz"]
 
 

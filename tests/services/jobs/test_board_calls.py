@@ -6,6 +6,7 @@
 import attrs
 import pytest
 
+from tests.clocks import START
 from tests.services.jobs.ranked import (
     CLAIMING,
     KEY,
@@ -40,11 +41,11 @@ from trio_gossip.services._jobs.wire import DONE, FOLLOWED, NO_PERIOD, PRESENT
 )
 def test_a_call_of_another_kind_is_refused_until_the_first_has_ended(first, second):
     board = Ranked("a")["a"]
-    job = board.offer(first, 0.0)
+    job = board.offer(first, START)
     with pytest.raises(LocalProtocolError, match="already has a call"):
-        board.offer(second, 0.0)
+        board.offer(second, START)
     board.withdraw(job)
-    assert board.offer(second, 0.0).spec == second
+    assert board.offer(second, START).spec == second
 
 
 @pytest.mark.parametrize(
@@ -52,7 +53,7 @@ def test_a_call_of_another_kind_is_refused_until_the_first_has_ended(first, seco
 )
 def test_two_calls_share_a_job_with_the_larger_majority(order):
     board, strict = Ranked("a")["a"], attrs.evolve(LEASED, voters="role=voter")
-    first, second = (board.offer(spec, 0.0) for spec in (PLAIN, strict)[::order])
+    first, second = (board.offer(spec, START) for spec in (PLAIN, strict)[::order])
     assert first is second
     assert (first.calls, first.spec) == (2, strict)
 

@@ -5,6 +5,7 @@ import math
 import attrs
 import pytest
 
+from tests.clocks import START
 from tests.services.jobs.boards import Boards
 from tests.services.jobs.ranked import (
     CLAIMING,
@@ -218,9 +219,9 @@ def test_a_singleton_that_has_run_here_does_not_wait_for_a_new_owner():
 def test_a_join_postpones_the_first_claim_unless_a_job_is_already_waiting(steps, start):
     board = Boards("a").boards["a"]
     for step in steps:
-        board.offer(PLAIN, 100) if step == "call" else board.expect(step)
-    assert (board.decide(100), len(board.running)) == (start, 0)
-    assert (board.decide(start), len(board.running)) == (math.inf, 1)
+        board.offer(PLAIN, START + 100) if step == "call" else board.expect(START + step)
+    assert (board.decide(START + 100), len(board.running)) == (START + start, 0)
+    assert (board.decide(START + start), len(board.running)) == (math.inf, 1)
 
 
 @pytest.mark.parametrize("is_settled", [True, False])

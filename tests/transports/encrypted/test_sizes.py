@@ -8,6 +8,7 @@ import pytest
 import trio
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
+from tests.clocks import START
 from tests.sizes import around, cuts_near, patterned
 from tests.transports.eager_stream import EagerStream
 from tests.transports.encrypted_helpers import K1, A, sealed, session
@@ -218,7 +219,7 @@ def test_a_native_packet_grows_by_exactly_its_declared_overhead():
     for size in (1, *around(BLOCK_BYTES), PACKET_BYTES_MAX - a.overhead):
         packet = sealed(a, "b", patterned(size))
         assert len(packet) == size + a.overhead
-        assert b.open(packet, A, 0.0).packets == [patterned(size)]
+        assert b.open(packet, A, START).packets == [patterned(size)]
 
 
 @pytest.mark.parametrize("label_size", [0, 1, LABEL_BYTES_MAX])
