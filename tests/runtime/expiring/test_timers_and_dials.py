@@ -4,6 +4,7 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
+from tests.clocks import START
 from tests.runtime.expiring.scripted_peers import Holder, peer, wall
 from tests.runtime.feature_host import FeatureHost
 from trio_gossip import LocalProtocolError
@@ -73,3 +74,18 @@ async def test_a_peer_whose_connection_breaks_is_skipped_in_time_without_a_flush
     link.sender.close()
     await trio.sleep(4.5)
     assert me.maps.skipped() == ["b"]
+
+
+@pytest.mark.parametrize("lagging", ["b", "me"], ids=["a peer", "the store"])
+async def test_a_flush_names_whoever_lacks_the_writes_at_its_timeout(
+    nursery, autojump_clock, lagging
+):
+    me = Holder(nursery)
+    if lagging == "b":
+        me.meet(peer("b"))
+    else:
+        me.mesh.save = trio.sleep_forever
+    me.set("k")
+    with trio.fail_after(0.5):
+        assert await me.maps.flush(0.25) == (lagging,)
+    assert trio.current_time() == START + 0.25

@@ -255,8 +255,8 @@ class Holder(FeatureHost):
         if event is not None:
             self.replicas.member_changed(event(member))
 
-    async def start(self, seconds=60, *, is_required=True, store=None):
-        program = Program(self, NAME, self.process.snapshot, self.process.merge, run_here)
+    async def start(self, seconds=60, *, is_required=True, store=None, run=run_here):
+        program = Program(self, NAME, self.process.snapshot, self.process.merge, run)
         self.replicator = await self.replicas.start(
             program, seconds, is_required=is_required, store=store
         )

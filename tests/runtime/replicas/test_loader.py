@@ -1,6 +1,7 @@
 """How a replica starts, against peers that the test plays."""
 
 import math
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -73,8 +74,9 @@ async def test_a_required_replica_that_does_not_load_frees_its_name(me, autojump
     with pytest.raises(CallTimeoutError, match=r"did not load within 0\.5 s: joining"):
         await me.start(0.5)
     me.client.calls.clear()
+    await trio.sleep(1)
     me.drain.set_closed(False)
-    await trio.sleep(2)
+    await trio.sleep(1)
     assert (me.client.calls, me.remarks, me.hub.is_closed) == ([], [], True)
     assert await me.serve(Verb.PUSH, snapshot_of(b"word")) == (Status.ABSENT, b"")
     assert me.process.words == set()
@@ -131,3 +133,37 @@ async def test_an_heir_that_is_abandoned_warns_of_the_leavers_writes(
     me.replicator.abandon()
     warning = "replica 'words' did not start, so the writes of a may be lost"
     assert me.remarks == ([warning] if is_heir else [])
+
+
+async def test_the_first_member_learns_at_once_that_its_snapshot_fails(me, autojump_clock):
+    me.process.failing = {"snapshot"}
+    with pytest.raises(ZeroDivisionError):
+        await me.start()
+    assert trio.current_time() == START
+
+
+async def test_a_holder_that_is_lost_in_a_pull_does_not_prove_the_state_empty(me, autojump_clock):
+    me.add("a", b"old").responses[Verb.PULL] = CallTimeoutError("late")
+    with pytest.raises(CallTimeoutError, match=r"did not load within .* s: late"):
+        await me.start(1.5 * STEP_SECONDS)
+
+
+async def test_a_hand_over_ends_a_pull_that_hangs(me, autojump_clock):
+    me.add("a", b"old").delays[Verb.PULL] = math.inf
+    await me.keep_loading()
+    await me.serve(Verb.HAND_OVER, snapshot_of(b"old"))
+    await trio.sleep(1.5)
+    assert len(me.times_of(Verb.PULL)) == 2, "the first repair must follow"
+
+
+async def test_a_start_ends_with_the_error_of_a_member_that_stops(me, autojump_clock):
+    async def stop():
+        await trio.sleep(0.5)
+        me.check_running = AsyncMock(side_effect=LocalProtocolError("stopped"))
+        me.replicas.end()
+
+    me.readiness.cause = "joining"
+    me.nursery.start_soon(stop)
+    with pytest.raises(LocalProtocolError, match="stopped"):
+        await me.start()
+    assert trio.current_time() == START + 0.5

@@ -3,6 +3,7 @@
 import threading
 
 import pytest
+from trio.testing import assert_checkpoints
 
 from tests.runtime.replicas.scripted import Holder, snapshot_of
 from trio_gossip import LocalProtocolError
@@ -101,7 +102,8 @@ async def test_deltas_are_merged_in_order_and_in_slices_of_time(me, monkeypatch)
     monkeypatch.setattr(program_module, "monotonic", lambda: 1000 + sum(map(len, steps)))
     monkeypatch.setattr(program_module, "slice_seconds", lambda: 2)
     program = program_of(me, merge=lambda delta: steps[-1].append(delta), run=run)
-    await program.merge_deltas([b"1", b"2", b"3", b"4", b"5"])
+    with assert_checkpoints():
+        await program.merge_deltas([b"1", b"2", b"3", b"4", b"5"])
     assert steps == [[b"1", b"2"], [b"3", b"4"], [b"5"]]
     assert me.remarks == []
 

@@ -5,6 +5,7 @@ import math
 import pytest
 import trio
 
+from tests.clocks import START
 from tests.runtime.replicas.scripted import FAILURE, NAME, Holder, snapshot_of
 from trio_gossip import (
     CallTimeoutError,
@@ -294,3 +295,21 @@ async def test_an_heir_passes_the_state_on_to_the_first_holder(me, autojump_cloc
     await me.serve(Verb.OFFER, digest_of(snapshot_of()), sender="leaver")
     await trio.sleep(SOON)
     assert me.sent() == sent
+
+
+async def test_a_program_that_hangs_reports_no_status(me, autojump_clock):
+    lock = trio.Lock()
+
+    async def run(function):
+        async with lock:
+            return function()
+
+    async def hang():
+        async with lock:
+            await trio.sleep(10)
+
+    await me.start(run=run)
+    me.nursery.start_soon(hang)
+    await trio.sleep(1)
+    assert await me.serve(Verb.STATUS) == (Status.HOLDING, b"")
+    assert trio.current_time() == START + 10

@@ -7,7 +7,6 @@ from tests.clocks import START
 from tests.runtime.replicas.deployment import Process
 from tests.runtime.replicas.scripted import NAME, PATIENCE, Holder, snapshot_of
 from trio_gossip import CallTimeoutError, LocalProtocolError, MemberState
-from trio_gossip._runtime.replicas.program import Program
 from trio_gossip._runtime.replicas.saver import FIRST_READ_SECONDS
 from trio_gossip._runtime.store import snapshot_table
 from trio_gossip._runtime.store.file import StoreFile
@@ -48,8 +47,7 @@ async def test_a_start_waits_for_the_saved_state_however_slow_its_merge_is(
 
     await store.save(OLD)
     me.add("a")
-    program = Program(me, NAME, me.process.snapshot, me.process.merge, run)
-    await me.replicas.start(program, 60, is_required=True, store=store)
+    await me.start(store=store, run=run)
     assert me.times_of(Verb.PULL) == [10]
 
 
@@ -86,6 +84,16 @@ async def test_a_saved_state_that_is_too_large_to_send_fails_the_start(
     await store.save(snapshot_of(b"x" * 100_000))
     with pytest.raises(LocalProtocolError, match="must be smaller"):
         await me.start(store=store)
+
+
+async def test_a_start_that_rejects_a_saved_snapshot_says_who_has_saved_it(
+    me, autojump_clock, store
+):
+    await store.save(OLD)
+    me.process.failing = {"merge"}
+    with pytest.raises(ZeroDivisionError) as caught:
+        await me.start(store=store)
+    assert caught.value.__notes__[0].startswith("stranger has saved this snapshot")
 
 
 async def test_a_rejected_snapshot_keeps_a_lone_member_loading(me, autojump_clock, store):
@@ -181,7 +189,7 @@ async def test_a_failure_to_save_is_a_trouble_until_a_save_works(
     me.process.failing = {"snapshot"}
     await trio.sleep(PAUSE_SECONDS)
     assert store.replicas[0].trouble.startswith(f"replica 'words' is not saved: {cause}")
-    assert me.counters == {"store_failed": 1}
+    assert (me.counters, me.remarks) == ({"store_failed": 1}, [store.replicas[0].trouble])
     store.error = None
     me.process.failing = set()
     await trio.sleep(PAUSE_SECONDS)
