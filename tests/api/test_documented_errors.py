@@ -162,6 +162,8 @@ MISTAKES = {
         "an entry": lambda a: a.presence.enter_json("room", "who", object()),
         "a key": lambda a: a.state.set_json("key", object()),
         "a broadcast's key": lambda a: a.broadcast(b"", "text"),
+        "a broadcast": lambda a: a.broadcast("text"),
+        "a datagram": lambda a: a.send("a", "text"),
         "a boolean ttl": lambda a: a.expiring("other", ttl=True),
         "a boolean period": lambda a: a.add_every("job", True, forever),
         "half an owner": lambda a: a.owners("key", 1.5),

@@ -2,17 +2,28 @@
 
 import asyncio
 import math
-from concurrent.futures import ThreadPoolExecutor
+import threading
+from concurrent.futures import Future
 from types import SimpleNamespace
 
 import pytest
 
 from tests.api.blocking.stand_ins import PATIENCE
-from tests.api.lone import run_alone
-from trio_gossip import BlockingCluster, Cluster, LocalProtocolError, start_member
+from tests.api.lone import forever, run_alone
+from trio_gossip import (
+    BlockingCluster,
+    Call,
+    Cluster,
+    ClusterStoppedError,
+    LocalProtocolError,
+    start_member,
+)
 from trio_gossip._api.blocking import proxies
+from trio_gossip._api.blocking.backends import ThreadBackend
 
 pytestmark = pytest.mark.sockets
+
+NEGATE = Call("negate", int, int)
 
 
 def sessions(a):
@@ -35,8 +46,17 @@ READERS = {
 
 
 def in_other_thread(function, *args):
-    with ThreadPoolExecutor(1) as pool:
-        return pool.submit(function, *args).result()
+    """Call a function in a daemon thread, so that a hang only fails its test."""
+    outcome = Future()
+
+    def run():
+        try:
+            outcome.set_result(function(*args))
+        except BaseException as error:
+            outcome.set_exception(error)
+
+    threading.Thread(target=run, daemon=True).start()
+    return outcome.result(PATIENCE)
 
 
 def test_each_iterator_wakes_a_reader_in_another_loop_while_the_members_loop_stands_still():
@@ -48,8 +68,7 @@ def test_each_iterator_wakes_a_reader_in_another_loop_while_the_members_loop_sta
                     assert await anext(reader) == ()
                 # The write follows once the reader waits.
                 asyncio.get_running_loop().call_soon(write, a)
-                async with asyncio.timeout(PATIENCE):
-                    await anext(reader)
+                await anext(reader)
                 has_read.append(name)
         return has_read
 
@@ -79,7 +98,7 @@ def test_another_loop_can_call_and_stream_and_the_handlers_run_in_the_members_lo
     async def main(a):
         await asyncio.to_thread(a.answers("echo"), echo)
         a.answers("repeat")(repeat)
-        await asyncio.to_thread(asyncio.run, asyncio.wait_for(call(a), PATIENCE))
+        await asyncio.to_thread(in_other_thread, asyncio.run, call(a))
         assert handler_loops == {asyncio.get_running_loop()}
 
     run_alone("asyncio", main)
@@ -93,6 +112,8 @@ def test_any_thread_may_call_any_method_of_a_threaded_member():
                 assert next(reader) is not None, name
         a.answers("echo")(lambda question: question.payload)
         assert a.ask_owner("key", "echo", b"1") == b"1"
+        a.answers(NEGATE)(lambda number: -number)
+        assert a.ask("a", NEGATE, 1) == -1
         assert a.run_while_owner("job", abs, -2) == 2
         a.add_cron("daily", "0 3 * * *", print).remove()
         assert a.owners("key", 2) == [a.local] == [a.wait_member("a")]
@@ -122,6 +143,50 @@ def test_a_view_neither_closes_its_member_nor_shares_its_timeout():
             expired.wait_member("nobody")
         for unlimited in (a, expired.within(None), expired.within(math.inf)):
             assert unlimited.wait_member("a").state == "alive"
+
+
+def test_a_view_in_the_members_loop_warns_once_and_refuses_to_wait_for_that_loop(caplog):
+    async def repeat(question):
+        yield question.payload
+
+    async def main(a):
+        a.answers("forever")(forever)
+        a.answers("repeat")(repeat)
+        view = BlockingCluster.view_of(a).within(PATIENCE)
+        in_other_thread(view.wait_member, "a")
+        assert caplog.messages == []
+        for _ in range(2):
+            view.wait_member("a")
+            assert len(caplog.messages) == 1
+
+        with pytest.raises(RuntimeError):
+            view.ask("a", "forever")
+        with pytest.raises(RuntimeError), view.ask_all({}, "forever") as replies:
+            next(replies)
+        with pytest.raises(RuntimeError), view.stream("a", "repeat") as items:
+            next(items)
+
+    caplog.set_level("WARNING")
+    run_alone("asyncio", main)
+
+
+def test_a_thread_refuses_a_function_that_it_cannot_call():
+    class AsyncCallable:
+        async def __call__(self):
+            pass
+
+    for function in (forever, AsyncCallable(), None):
+        with pytest.raises(TypeError, match="must be a plain function"):
+            ThreadBackend().job_function(function, (), None)
+
+
+def test_a_member_that_an_error_has_stopped_fails_its_probes_while_its_thread_runs_on():
+    driver = SimpleNamespace(turn_error=OSError)
+    thread = SimpleNamespace(read=lambda *_: (), _unavailable=None)
+    proxy = BlockingCluster(thread, SimpleNamespace(_driver=driver), None)
+    assert not proxy.is_running
+    with pytest.raises(ClusterStoppedError, match="OSError"):
+        proxy.members()
 
 
 def test_a_member_on_trio_has_no_blocking_view():
