@@ -134,6 +134,7 @@ def _decode_short(space: bytes) -> tuple[Marks | None, bool] | None:
         return None
     omit, tree = json.loads(text)
     marks = _parse_marks(tree)
+    # Fast path: as a plain `ByName`, these marks would unset the same fields one by one.
     if isinstance(marks, ByName) and all(mark is _UNSET for mark in marks.values()):
         marks = OnlyUnset(marks)
     return marks, bool(omit)
@@ -164,7 +165,7 @@ def _parse_marks(tree: Any) -> Marks | None:
     for name, part in tree.items():
         if part == 1:  # most fields, and stored bytes that were edited to true or 1.0
             marks[name] = _UNSET
-        elif part.__class__ is dict:
+        elif part.__class__ is dict:  # fast path: the last case of `_parse_mark` does the same
             marks[name] = _parse_marks(part) or Flag.NOTHING
         else:
             marks[name] = _parse_mark(part)
