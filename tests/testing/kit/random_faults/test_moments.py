@@ -1,5 +1,7 @@
 """When a random fault strikes, and what it does there."""
 
+from itertools import pairwise
+
 import anyio
 import pytest
 import trio
@@ -308,3 +310,26 @@ def test_the_calendar_skips_no_day_during_a_pause(monkeypatch):
     network.run(play)
     assert network.injected["pause"] == 1
     assert len(periods) == 4
+
+
+def test_the_calendar_skips_no_period_that_the_end_of_a_wrong_clock_makes_due():
+    network = GossipNetwork(1)
+    periods = []
+
+    async def report():
+        periods.append(current_job().period)
+
+    async def main(name):
+        async with open_member(name, join=["a"]) as cluster:
+            cluster.add_cron("report", "* * * * *", report)
+            await trio.sleep_forever()
+
+    async def play():
+        async with network.programs(main, "a"):
+            await network.run_for(5)
+            async with network.random_faults("clock"):
+                await network.run_calendar(12 * 60)
+
+    network.run(play)
+    assert len(periods) >= 11
+    assert {later - earlier for earlier, later in pairwise(periods)} == {60}

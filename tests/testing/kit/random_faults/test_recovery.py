@@ -332,3 +332,60 @@ def test_serving_leaves_out_who_is_starting_stopping_paused_or_hung():
             assert network.serving == NAMES
 
     network.run(play)
+
+
+@ON_BOTH
+@pytest.mark.parametrize("begins", ["before the crash", "while it is down"])
+def test_wait_agreed_in_the_block_goes_on_with_a_members_successor(
+    new_network, begins, monkeypatch
+):
+    script(monkeypatch, plan("crash", seconds=2))
+    network = new_network()
+
+    async def play():
+        async with network.programs(idle, *NAMES):
+            await network.wait_agreed()
+            first = network.cluster_of("a")
+            isolation = network.isolate("a")
+            await network.cluster_of("b").wait_member("a", state="failed")
+            async with network.random_faults("crash", members="a"):
+                isolation.end_after(10)
+                while begins == "while it is down" and "a" in network.running:
+                    await network.run_for(0.1)
+                await network.wait_agreed(*NAMES)
+                successor = network.cluster_of("a")
+                assert successor is not first
+                assert network.cluster_of("b").member("a") == successor.local
+
+    network.run(play)
+
+
+def test_wait_agreed_in_the_block_says_who_disagrees(monkeypatch):
+    script(monkeypatch, plan("pause"))
+    network = GossipNetwork()
+
+    async def play():
+        async with network.clusters(*NAMES) as (_, b, _), network.random_faults(members="c"):
+            network.isolate("a")
+            await b.wait_member("a", state="failed")
+            await network.wait_agreed(within=5)
+
+    with pytest.raises(TIMEOUTS, match="no agreement within 5 virtual seconds: b does not see a"):
+        network.run(play)
+
+
+def test_after_the_block_wait_agreed_refuses_a_member_that_is_down_at_once(monkeypatch):
+    script(monkeypatch, plan("pause"))
+    network = GossipNetwork()
+
+    async def play():
+        async with network.clusters(*NAMES):
+            async with network.random_faults():
+                await network.run_for(5)
+            await network.crash("a")
+            before = network.now
+            with pytest.raises(ValueError, match="'a' is not running"):
+                await network.wait_agreed("a", "b")
+            assert network.now == before
+
+    network.run(play)

@@ -90,9 +90,11 @@ class RandomFaults:
     @asynccontextmanager
     async def running(self) -> AsyncGenerator[None]:
         """Inject faults during a block. Without :meth:`finish`, nothing is restarted at its end."""
-        story = self._network._story
-        if story.listener is not None:
+        drawn = self._network._drawn
+        if drawn.is_drawing:
             raise RuntimeError("another block of random_faults() is running: use one at a time")
+        drawn.is_drawing = True
+        story = self._network._story
         story.listener = self._hear
         calendar = self._network._calendar
         calendar.has_random_fault = self._outages.is_any_in_force
@@ -104,6 +106,7 @@ class RandomFaults:
         except BaseExceptionGroup as group:
             raise_unwrapped(group)
         finally:
+            drawn.is_drawing = False
             story.listener = None
             calendar.has_random_fault = lambda: False
 

@@ -85,6 +85,8 @@ def _moving_clock(network: ProgramNetwork, host: str, seconds: float) -> Generat
         has_test_set_it = network._clocks.get(host) != before + seconds
         if not has_test_set_it:
             network.set_clock(host, before)
+            # Wake the jobs, or `run_calendar` could skip a period that this jump has made due.
+            network._calendar.skip(0)
 
 
 @contextmanager
