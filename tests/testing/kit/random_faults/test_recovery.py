@@ -374,6 +374,19 @@ def test_wait_agreed_in_the_block_says_who_disagrees(monkeypatch):
         network.run(play)
 
 
+def test_wait_agreed_in_the_block_says_who_is_still_down(monkeypatch):
+    script(monkeypatch, plan("crash", seconds=30))
+    network = GossipNetwork()
+
+    async def play():
+        async with network.programs(idle, *NAMES), network.random_faults(members="a"):
+            await network.run_for(5)
+            await network.wait_agreed(*NAMES, within=5)
+
+    with pytest.raises(TIMEOUTS, match="no agreement within 5 virtual seconds: a is not running"):
+        network.run(play)
+
+
 def test_after_the_block_wait_agreed_refuses_a_member_that_is_down_at_once(monkeypatch):
     script(monkeypatch, plan("pause"))
     network = GossipNetwork()
