@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.runtime.finding.excuses import Excuse
 from tests.runtime.finding.histories import SCENES, play
 from tests.tiers import first_quick
 
@@ -26,3 +27,9 @@ def test_a_history_depends_only_on_its_seed():
 @pytest.mark.long
 def test_a_load_balancer_that_leads_a_dial_to_a_leaving_member_is_tried_again():
     play(23385534998400, scenes=("restart_seed",), steps=1, has_drift=False)
+
+
+@pytest.mark.long
+def test_a_reloaded_worker_on_a_crashed_strangers_port_may_report_the_survivors_traffic():
+    history = play(1799107603058)
+    assert history.excuses.counts[Excuse.REUSED_PORT] > 0
