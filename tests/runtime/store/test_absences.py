@@ -2,7 +2,13 @@
 
 import pytest
 
-from tests.runtime.store.absences import play
+from tests.runtime.finding.excuses import NO_STATE
+from tests.runtime.store.absences import STAYS_FAILED, play
+
+MISSED_LEAVE_SEED = 1799107759209
+"""A worker leaves during a split, and a new one takes its address. After the repair, the other side
+spreads the old name as alive.
+"""
 
 
 @pytest.mark.long
@@ -10,3 +16,22 @@ from tests.runtime.store.absences import play
 def test_absences_keep_the_promises(gossip_seed):
     history = play(gossip_seed)
     assert not history.broken, "\n".join(history.story)
+
+
+@pytest.mark.long
+def test_a_worker_that_left_during_a_split_may_be_reported_alive():
+    story = play(MISSED_LEAVE_SEED).story
+    assert any(STAYS_FAILED in line for line in story)
+    # The next test covers the warning about the state.
+    assert [line for line in story if "BROKEN" in line and NO_STATE not in line] == []
+
+
+@pytest.mark.long
+@pytest.mark.xfail(
+    raises=AssertionError,
+    strict=True,
+    reason="after the refusal 'wrong member', CatchUp asks the same departed peer until it fails",
+)
+def test_a_wait_for_the_state_turns_from_a_peer_whose_address_another_member_has():
+    story = play(MISSED_LEAVE_SEED).story
+    assert [line for line in story if NO_STATE in line] == []
