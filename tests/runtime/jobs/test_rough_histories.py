@@ -5,7 +5,7 @@ import pytest
 from tests.runtime.finding import boots, histories
 from tests.runtime.jobs import rough
 from tests.runtime.jobs.ledger import Kind, let_clocks_drift
-from tests.runtime.jobs.verdicts import Verdict
+from tests.runtime.jobs.verdicts import Gap, Verdict
 from tests.tiers import first_in_ci
 from trio_gossip.services._jobs import repeats
 from trio_gossip.services._jobs.repeats import Repeat, RunWatch
@@ -15,6 +15,16 @@ SPLIT_BOOTS = (34, 26, 79)
 
 SPLIT_START = 5
 """A seed with which a history of start-up has two runners."""
+
+UNPROVEN_PERIODS = (
+    (1799106232518, Gap.ENDED_UNAWARE),
+    (1799108057458, Gap.NEXT_ANNOUNCED),
+    (1799106718436, Gap.ENDED_UNAWARE),
+    (1799107302143, Gap.NEXT_ANNOUNCED),
+    (1799107910848, Gap.NEXT_ANNOUNCED),
+    (1799108672608, Gap.NEXT_ANNOUNCED),
+)
+"""Seeds with which a partition ends just as the proof of a doubled period is lost."""
 
 
 def reported_kinds(verdict):
@@ -52,6 +62,15 @@ def test_a_partition_that_ends_during_a_late_period_is_reported():
     (repeat,) = [repeat for repeat in verdict.repeats if repeat.first.key == "lengthy"]
     assert repeat.second.began > repeat.first.ended
     assert verdict.is_reported(repeat)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("pinned_seed", "gap"), UNPROVEN_PERIODS)
+def test_a_partition_that_ends_between_two_periods_can_leave_no_proof(pinned_seed, gap):
+    verdict = Verdict(rough.play(len(rough.FAULTS) * pinned_seed + rough.FAULTS.index("partition")))
+    verdict.check()
+    unreported = [repeat for repeat in verdict.repeats if not verdict.is_reported(repeat)]
+    assert {verdict.gap_of(repeat) for repeat in unreported} == {gap}
 
 
 @pytest.mark.long

@@ -68,6 +68,38 @@ def test_an_unreported_repeat_is_excused_only_for_a_listed_reason(case):
     assert verdict.misses() == ([repeat] if gap is None else [])
 
 
+def meeting(**times):
+    """Return the events of another job, whose two runners each member reports at its time."""
+    calls = [Call("other", Kind.SINGLETON, member, None, 0) for member in "ab"]
+    text = TWO_RUNNERS.replace("'job'", "'other'")
+    return [*calls, *(Line(at, member, text) for member, at in times.items())]
+
+
+SKIPPED = period("a", 0), period("a", 10), period("b", 10), period("a", 30)
+MEETINGS = {
+    "as the next period begins": (PERIODS, {"a": 20.3}, Gap.NEXT_ANNOUNCED),
+    "as a period begins that nobody runs": (SKIPPED, {"a": 20.3}, Gap.NEXT_ANNOUNCED),
+    "just before the next period": (PERIODS, {"a": 19.9, "b": 20.3}, None),
+    "long after the next period": (PERIODS, {"a": 21.5}, None),
+    "as a later period begins": (SKIPPED, {"a": 30.3}, None),
+    "as the next period begins, during a late run": (OVERTAKEN, {"a": 20.3}, None),
+    "as a late run ends": (OVERTAKEN, {"a": 22.8, "b": 23.1}, Gap.ENDED_UNAWARE),
+    "in time for the late runner": (OVERTAKEN, {"a": 22.8, "b": 22.9}, None),
+    "long before a late run ends": (OVERTAKEN, {"a": 21.5, "b": 23.1}, None),
+    "after a late run": (OVERTAKEN, {"a": 23.1, "b": 23.2}, None),
+    "as a run ends that is not behind": (PERIODS, {"a": 10.8, "b": 11.1}, None),
+}
+
+
+@pytest.mark.parametrize("case", MEETINGS)
+def test_a_period_is_excused_only_if_the_sides_meet_as_its_proof_goes(case):
+    calls, times, gap = MEETINGS[case]
+    verdict = judge(*calls, *meeting(**times))
+    (repeat,) = [repeat for repeat in verdict.repeats if repeat.first.key == "job"]
+    assert verdict.gap_of(repeat) is gap
+    assert verdict.misses() == ([repeat] if gap is None else [])
+
+
 @pytest.mark.parametrize(("at", "is_true"), [(80, False), (100, True), (300, False)])
 def test_two_runners_may_be_reported_only_while_one_of_them_runs(at, is_true):
     verdict = judge(*OVERLAP, Line(at, "a", TWO_RUNNERS))

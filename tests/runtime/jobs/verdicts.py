@@ -9,7 +9,7 @@ import re
 from collections import Counter, defaultdict
 from datetime import UTC, datetime
 from enum import Enum
-from itertools import combinations
+from itertools import combinations, pairwise
 from typing import NamedTuple
 
 from tests.runtime.jobs.ledger import Call, Kind
@@ -32,6 +32,9 @@ NEWS_SECONDS = 0.01
 HANDOVER_SECONDS = 0.1
 """Seconds within which a claim that reaches two runners ends both their runs."""
 
+MEETING_SECONDS = 1.0
+"""Seconds within which all members have the other side's records, once the sides are in contact."""
+
 
 class Gap(Enum):
     """A reason for which a repeat may go unreported. A false report has no excuse."""
@@ -40,6 +43,8 @@ class Gap(Enum):
     RUN_LOST = "one run ended with its process before the sides met, and left no record"
     SIDE_BEHIND = "a stop kept one side from the next period, and a record has only the latest"
     NEXT_RUN_LOST = "one side's record has moved on to a period whose run ended with its process"
+    NEXT_ANNOUNCED = "the sides met as the next period began, whose announcement replaced this one"
+    ENDED_UNAWARE = "a runner that was a period behind finished as the sides met, before it heard"
     TAKEN_OVER = "both runners gave a singleton to a third member before they heard of each other"
     THROTTLED = "a runner had just named the job for an earlier repeat, and the log holds back"
 
@@ -168,6 +173,10 @@ class Verdict:
             return Gap.SIDE_BEHIND
         if kind is Kind.PERIODIC and self._is_next_run_lost(repeat):
             return Gap.NEXT_RUN_LOST
+        if kind is Kind.PERIODIC and self._is_next_announced(repeat):
+            return Gap.NEXT_ANNOUNCED
+        if kind is Kind.PERIODIC and self._has_ended_unaware(repeat):
+            return Gap.ENDED_UNAWARE
         if kind is Kind.SINGLETON and self._is_taken_over(repeat):
             return Gap.TAKEN_OVER
         if any(self._is_throttled(call, repeat) for call in repeat):
@@ -192,6 +201,38 @@ class Verdict:
         later = [call for call in self._calls[first.key] if call.period > first.period]
         is_overtaken = bool(later) and later[0].began < repeat.second.ended
         return is_overtaken and self._has_ended_with_process(later[0])
+
+    def _is_next_announced(self, repeat):
+        """Return whether both runs had ended, and the sides met just after the next was due."""
+        met = self._met_at(repeat)
+        due = self._next_due(repeat.first)
+        have_ended = all(call.ended < met for call in repeat)
+        return have_ended and due - NEWS_SECONDS <= met < due + MEETING_SECONDS
+
+    def _has_ended_unaware(self, repeat):
+        """Return whether an overtaken run ended after the sides met, but before its member knew."""
+        first, late = repeat
+        met = self._met_at(repeat)
+        later = [call for call in self._calls[first.key] if call.period > first.period]
+        is_overtaken = bool(later) and later[0].began < met
+        is_unaware = late.ended < self._met_at(repeat, late.member)
+        return is_overtaken and is_unaware and met <= late.ended < met + MEETING_SECONDS
+
+    def _met_at(self, repeat, member=None):
+        """Return when a member, or any, first showed that it knew the other side, or infinity.
+
+        It shows that by reporting another job, since a partition doubles them all.
+        """
+        lines = [line for line in self.true_repeat_reports() if member in (None, line.member)]
+        return min((line.at for line in lines if line.at >= repeat.second.began), default=math.inf)
+
+    def _next_due(self, call):
+        """Return the virtual time of the period after a call's, which need not have run."""
+        calls = self._calls[call.key]
+        periods = sorted({other.period for other in calls})
+        length = min((later - earlier for earlier, later in pairwise(periods)), default=math.inf)
+        # The most punctual call relates Unix time to virtual time.
+        return call.period + length + min(other.began - other.period for other in calls)
 
     def _is_side_behind(self, repeat):
         """Return whether a process was stopped between a period and the next that has run."""
