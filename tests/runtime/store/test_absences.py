@@ -27,11 +27,6 @@ def test_a_worker_that_left_during_a_split_may_be_reported_alive():
 
 
 @pytest.mark.long
-@pytest.mark.xfail(
-    raises=AssertionError,
-    strict=True,
-    reason="after the refusal 'wrong member', CatchUp asks the same departed peer until it fails",
-)
 def test_a_wait_for_the_state_turns_from_a_peer_whose_address_another_member_has():
     story = play(MISSED_LEAVE_SEED).story
     assert [line for line in story if NO_STATE in line] == []
