@@ -7,6 +7,8 @@ import attrs
 import pytest
 
 from tests.services.state.scripted import OWN_LIFE, ScriptedHost
+from trio_gossip._model.failures import RefusalReason
+from trio_gossip._model.refusals import refusal_error
 from trio_gossip.services._state.catch_up import INTRODUCTION_SECONDS, YOUNG_SECONDS, CatchUp, Lack
 from trio_gossip.services._state.records import Scope
 from trio_gossip.services._state.status import CatchUpPhase, PeerStatus, encode_status
@@ -570,6 +572,23 @@ def test_only_a_mere_doubt_keeps_a_member_asking_the_same_peer(waiting, unread, 
     member.meet("b")
     member.run(POLL)
     member.answer("a", FETCHING)
+    member.run(POLL)
+    assert member.asked == [asked]
+
+
+@pytest.mark.parametrize(
+    ("reason", "asked"),
+    [
+        pytest.param(RefusalReason.NOT_ADMITTED, "a", id="it does not know this member yet"),
+        pytest.param(RefusalReason.BUSY, "a", id="it is busy"),
+        pytest.param(RefusalReason.WRONG_MEMBER, "b", id="another process has its address"),
+    ],
+)
+def test_a_peer_is_asked_again_after_a_refusal_unless_another_process_sent_it(reason, asked):
+    member = doubting("a")
+    member.meet("b")
+    member.run(POLL)
+    member.respond("a", refusal_error("refused", reason, ""))
     member.run(POLL)
     assert member.asked == [asked]
 
