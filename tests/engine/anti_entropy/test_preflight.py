@@ -7,7 +7,7 @@ import pytest
 from tests.engine import bench as benches
 from tests.engine.bench import Bench, alive
 from tests.engine.exchanging import closes, record
-from trio_gossip import Address, Config
+from trio_gossip import Address, Config, MemberState
 from trio_gossip._model.errors import NameHeldError, PeerUnreachableError
 from trio_gossip._model.failures import DialFailure
 from trio_gossip.codec._memberlist import MemberlistCodec
@@ -114,6 +114,24 @@ def test_a_restarted_member_joins_with_the_lowest_incarnation_that_counts(bench,
     respond(bench, listed("peer", PEER), held)
     assert bench.opened()[-1].address == PEER
     assert respond(bench, listed("peer", PEER), held) == [listed("me", ME, ALIVE, incarnation)]
+
+
+@pytest.mark.parametrize("state", [SUSPECT, FAILED, LEFT])
+def test_a_peek_that_ends_after_a_leave_does_not_undo_the_leave(bench, state):
+    lose_peer(bench)
+    bench.do("leave", token=1)
+    records = [listed("lost", PEER), listed("me", ME, state)]
+    respond(bench, *records)
+    assert bench.member("me").state is MemberState.LEFT
+    assert listed("me", ME, LEFT) in respond(bench, *records)
+
+
+def test_a_member_that_joins_again_after_its_leave_outbids_the_seeds_record(bench):
+    bench.do("leave", token=1)
+    bench.do("join", PEER, token=2)
+    records = [listed("peer", PEER), listed("me", ME, LEFT, 7)]
+    respond(bench, *records)
+    assert respond(bench, *records) == [listed("me", ME, ALIVE, 8)]
 
 
 def test_cancelling_a_join_closes_its_current_stream_and_no_other(bench):

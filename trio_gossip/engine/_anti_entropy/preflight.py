@@ -144,7 +144,12 @@ class JoinPreflight:
                 # tells whether a live process has the name, or whether it will be released.
                 self._name_check.ask(held, partial(on_name_checked, held))
                 return
-            if held is not None and (held.incarnation, held.state) > (local.incarnation, 0):
+            if (
+                held is not None
+                and (held.incarnation, held.state) > (local.incarnation, 0)
+                # A refutation would undo a leave that has begun during the peek.
+                and not self._context.leaving
+            ):
                 # The peer lists us at a higher incarnation, or at ours as not alive (state 0 is
                 # alive). It would ignore our claim as stale.
                 self._refutation.raise_incarnation(held.incarnation + 1)
