@@ -55,6 +55,10 @@ class Life:
         self.events = []
         self.counted = []
         self.has_ended = False
+        self.member_life = 0
+        """The ``Member.life`` of this process, or 0 if its version has none."""
+        self.failures = []
+        """The metadata and the ``life`` of the member in each ``MemberFailed``."""
         self._changed = changed
         packages = (code / "trio_gossip", code / "transports" / "trio_gossip_transports")
         self._runs = [("Runs", str(package / "__init__.py")) for package in packages]
@@ -102,6 +106,10 @@ class Life:
             with self._changed:
                 self.events.append((found["event"], found["about"]))
                 self.counted = found["counted"]
+                if found["event"] == "Runs":
+                    self.member_life = found["life"]
+                elif found["event"] == "MemberFailed":
+                    self.failures.append((found["about"], found["life"]))
                 self._changed.notify_all()
         with self._changed:
             self.has_ended = True
@@ -219,10 +227,13 @@ class MixedCluster:
         ended = [
             f"{life.id} exited unexpectedly" for life in self._living.values() if life.has_ended
         ]
+        # The metadata alone does not identify a failed process. If an old peer relays a restart
+        # without the new life, the failure is reported later, with the successor's metadata.
+        ids = {life.member_life: life.id for life in self._lives if life.member_life}
         wrong = [
             f"{life.id} declared {about} failed"
             for life in self._lives
-            for event, about in life.events
-            if event == "MemberFailed" and about not in self._killed
+            for about, member_life in life.failures
+            if ids.get(member_life, about) not in self._killed
         ]
         return ended + wrong

@@ -24,10 +24,14 @@ from trio_gossip import (
 from trio_gossip_transports import open_socket_transport
 
 
-def report(cluster, event, about):
-    """Print an event and the current members, whose metadata identifies their processes."""
-    counted = sorted(member.meta.decode() for member in cluster.members())
-    print(json.dumps({"event": event, "about": about, "counted": counted}), flush=True)
+def report(cluster, event, about, member=None):
+    """Print an event and the current members, whose metadata identifies their processes.
+
+    The line also has the ``life`` of ``member``, or 0 if that is unknown.
+    """
+    counted = sorted(each.meta.decode() for each in cluster.members())
+    line = {"event": event, "about": about, "life": getattr(member, "life", 0), "counted": counted}
+    print(json.dumps(line), flush=True)
 
 
 async def report_events(cluster, *, task_status):
@@ -40,7 +44,7 @@ async def report_events(cluster, *, task_status):
                 about = event.member.meta.decode()
             else:
                 about = repr(event)
-            report(cluster, type(event).__name__, about)
+            report(cluster, type(event).__name__, about, getattr(event, "member", None))
 
 
 async def report_shared_values(cluster):
@@ -140,7 +144,7 @@ async def main(name, life, port):
         await nursery.start(report_events, cluster)
         nursery.start_soon(report_shared_values, cluster)
         for package in (trio_gossip, trio_gossip_transports):
-            report(cluster, "Runs", str(package.__file__))
+            report(cluster, "Runs", str(package.__file__), cluster.local)
         async for line in trio.wrap_file(sys.stdin):
             if line == "leave\n":
                 break
