@@ -251,7 +251,7 @@ async def start_at_once(network, jobs):
 
 
 def _end(world, members):
-    ledger, world.ledger = world.ledger, Ledger(JobLedger())
+    ledger, world.ledger = world.ledger, Ledger(JobLedger(world.network))
     ledger.close()
     for key in world.keys:
         runners = [each.local.name for each in ledger.at[key]]
@@ -264,7 +264,7 @@ def _end(world, members):
 def play(kind, seed, steps=6):
     network = GossipNetwork(seed=seed)
     let_clocks_drift(network)
-    jobs = JobLedger()
+    jobs = JobLedger(network)
     with jobs.listening():
         return network.run(history, network, jobs, kind, steps)
 

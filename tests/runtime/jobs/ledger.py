@@ -31,7 +31,11 @@ class Kind(Enum):
 
 @attrs.define(eq=False)
 class Call:
-    """One call of a job's function. Its period is in Unix seconds, and the rest in virtual time."""
+    """One call of a job's function. Its period is in Unix seconds, and the rest in virtual time.
+
+    Attributes:
+        began_wall_us: The start of a periodic call by its host's wall clock, in microseconds.
+    """
 
     key: str
     kind: Kind
@@ -40,6 +44,7 @@ class Call:
     began: float
     ended: float = math.inf
     has_succeeded: bool = False
+    began_wall_us: int | None = None
 
 
 class Line(NamedTuple):
@@ -59,9 +64,14 @@ class Stop(NamedTuple):
 
 
 class JobLedger:
-    """The events of one history, each kind in the order of time."""
+    """The events of one history, each kind in the order of time.
 
-    def __init__(self):
+    Args:
+        network: The network whose hosts' clocks are read. Only periodic calls need it.
+    """
+
+    def __init__(self, network=None):
+        self._network = network
         self.calls = []
         self.lines = []
         self.stops = []
@@ -71,6 +81,8 @@ class JobLedger:
         """Record the block, which is the body of a job's function, as one call."""
         job = current_job()
         call = Call(job.key, kind, member, job.period, trio.current_time())
+        if kind is Kind.PERIODIC:
+            call.began_wall_us = round(1e6 * self._network._processes[member].read_clock())
         self.calls.append(call)
         try:
             yield

@@ -28,7 +28,7 @@ class RoughHistory:
     def __init__(self, network):
         self.network = network
         self.rng = random.Random(network.seed)
-        self.ledger = JobLedger()
+        self.ledger = JobLedger(network)
         self.migrations = {"early": trio.Event(), "late": trio.Event()}
         self.seconds = {key: self.rng.uniform(0.5, 12) for key in self.migrations}
 

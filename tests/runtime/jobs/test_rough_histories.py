@@ -26,6 +26,9 @@ UNPROVEN_PERIODS = (
 )
 """Seeds with which a partition ends just as the proof of a doubled period is lost."""
 
+SAME_DRIFT = 1799118183093
+"""A seed with which the clocks of a period's two runners drift alike."""
+
 
 def reported_kinds(verdict):
     return {repeat.first.kind for repeat in verdict.repeats if verdict.is_reported(repeat)}
@@ -71,6 +74,14 @@ def test_a_partition_that_ends_between_two_periods_can_leave_no_proof(pinned_see
     verdict.check()
     unreported = [repeat for repeat in verdict.repeats if not verdict.is_reported(repeat)]
     assert {verdict.gap_of(repeat) for repeat in unreported} == {gap}
+
+
+@pytest.mark.long
+def test_two_runs_that_begin_in_the_same_microsecond_leave_no_proof():
+    verdict = Verdict(rough.play(len(rough.FAULTS) * SAME_DRIFT + rough.FAULTS.index("partition")))
+    verdict.check()
+    unreported = [repeat for repeat in verdict.repeats if not verdict.is_reported(repeat)]
+    assert {verdict.gap_of(repeat) for repeat in unreported} == {Gap.SAME_START}
 
 
 @pytest.mark.long

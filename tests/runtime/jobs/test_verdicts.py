@@ -100,6 +100,19 @@ def test_a_period_is_excused_only_if_the_sides_meet_as_its_proof_goes(case):
     assert verdict.misses() == ([repeat] if gap is None else [])
 
 
+@pytest.mark.parametrize(
+    ("apart_us", "met", "gap"), [(0, 15, Gap.SAME_START), (1, 15, None), (0, 10.5, None)]
+)
+def test_only_finished_runs_with_the_same_start_may_look_like_one(apart_us, met, gap):
+    first, second = period("a", 10), period("b", 10)
+    first.began_wall_us = 10_000_000
+    second.began_wall_us = first.began_wall_us + apart_us
+    verdict = judge(first, second, period("a", 20), *meeting(a=met))
+    (repeat,) = [repeat for repeat in verdict.repeats if repeat.first.key == "job"]
+    assert verdict.gap_of(repeat) is gap
+    assert verdict.misses() == ([repeat] if gap is None else [])
+
+
 @pytest.mark.parametrize(("at", "is_true"), [(80, False), (100, True), (300, False)])
 def test_two_runners_may_be_reported_only_while_one_of_them_runs(at, is_true):
     verdict = judge(*OVERLAP, Line(at, "a", TWO_RUNNERS))

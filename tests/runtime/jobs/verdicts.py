@@ -45,6 +45,7 @@ class Gap(Enum):
     NEXT_RUN_LOST = "one side's record has moved on to a period whose run ended with its process"
     NEXT_ANNOUNCED = "the sides met as the next period began, whose announcement replaced this one"
     ENDED_UNAWARE = "a runner that was a period behind finished as the sides met, before it heard"
+    SAME_START = "two runs began in the same microsecond by their own clocks, and look like one"
     TAKEN_OVER = "both runners gave a singleton to a third member before they heard of each other"
     THROTTLED = "a runner had just named the job for an earlier repeat, and the log holds back"
 
@@ -177,6 +178,8 @@ class Verdict:
             return Gap.NEXT_ANNOUNCED
         if kind is Kind.PERIODIC and self._has_ended_unaware(repeat):
             return Gap.ENDED_UNAWARE
+        if kind is Kind.PERIODIC and self._has_same_start(repeat):
+            return Gap.SAME_START
         if kind is Kind.SINGLETON and self._is_taken_over(repeat):
             return Gap.TAKEN_OVER
         if any(self._is_throttled(call, repeat) for call in repeat):
@@ -217,6 +220,15 @@ class Verdict:
         is_overtaken = bool(later) and later[0].began < met
         is_unaware = late.ended < self._met_at(repeat, late.member)
         return is_overtaken and is_unaware and met <= late.ended < met + MEETING_SECONDS
+
+    def _has_same_start(self, repeat):
+        """Return whether both runs had ended when the sides met, and had recorded the same start.
+
+        The kit's timers and latencies are exact, so two clocks that drift alike are enough.
+        """
+        one, other = (call.began_wall_us for call in repeat)
+        have_ended = all(call.ended < self._met_at(repeat) for call in repeat)
+        return have_ended and one is not None and one == other
 
     def _met_at(self, repeat, member=None):
         """Return when a member, or any, first showed that it knew the other side, or infinity.
