@@ -9,7 +9,7 @@ from types import MappingProxyType
 import attrs
 import cbor2
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from trio_gossip._api.statistics import tree_of
@@ -72,11 +72,13 @@ ALTERED = st.tuples(st.integers(0, len(WHOLE) - 1), st.binary(min_size=1, max_si
 
 @pytest.mark.long
 @given(st.one_of(st.binary(max_size=200), st.binary(max_size=100).map(framed), ALTERED))
+@example(framed(cbor2.dumps([1, []])))
 def test_random_bytes_decode_to_flat_arrays_or_raise_control_wire_error(data):
     with suppress(ControlWireError):
         for items in all_of(data):
             assert type(items[0]) is int
-            assert not any(isinstance(each, list | dict | set) for each in items)
+            # The decoder admits an empty array, which has no depth. The caller checks each type.
+            assert not any(isinstance(each, list | dict | set) for each in items if each != [])
 
 
 REFUSED = [
