@@ -10,6 +10,9 @@ MISSED_LEAVE_SEED = 1799107759209
 spreads the old name as alive.
 """
 
+SECOND_RETURN_SEED = 1799117510379
+"""A warning names the same key after each of two splits, the second time with a further key."""
+
 
 @pytest.mark.long
 @pytest.mark.history(24)
@@ -30,3 +33,10 @@ def test_a_worker_that_left_during_a_split_may_be_reported_alive():
 def test_a_wait_for_the_state_turns_from_a_peer_whose_address_another_member_has():
     story = play(MISSED_LEAVE_SEED).story
     assert [line for line in story if NO_STATE in line] == []
+
+
+@pytest.mark.long
+def test_a_key_that_is_named_twice_does_not_hide_another():
+    history = play(SECOND_RETURN_SEED)
+    assert "a key came back" in history.seen
+    assert not history.broken, "\n".join(history.story)

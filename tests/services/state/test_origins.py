@@ -244,6 +244,14 @@ def test_a_horizon_from_a_wrong_clock_does_not_make_every_key_suspect():
     assert not member.remarks
 
 
+def test_the_same_returning_keys_share_a_topic_in_any_order():
+    member = with_file("b", horizon=HORIZON)
+    records = [record("one"), record("other")]
+    member.state.lineage.learned(records, HORIZON, START_MS, "b")
+    member.state.lineage.learned(records[::-1], HORIZON, START_MS, "gossip")
+    assert len(member.remarks) == 1
+
+
 def test_many_returning_keys_do_not_flood_the_log():
     member = with_file("b", horizon=HORIZON)
     for number in range(2 * NAMED_MAX):
