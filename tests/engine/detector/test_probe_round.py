@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.engine.bench import Bench, address_of
+from tests.engine.bench import Bench, address_of, alive
 from tests.engine.detecting import (
     CALM,
     REFUSED,
@@ -274,6 +274,21 @@ def test_running_out_of_intermediaries_counts_as_a_silent_stage():
     assert bench.count("probe_unverified") == 2
     assert not ping_reqs_of(bench, ping.sequence)[2:], "no intermediary is left to try"
     assert bench.engine.health_score == 3, "the third stage must count as silent"
+
+
+def test_a_target_that_moves_during_a_round_is_not_its_own_intermediary():
+    bench = watching("x")
+    moved = Address("10.9.9.9", 7946)
+    bench.receive(moved, alive("x", 2, address=moved))
+    bench.wait(bench.config.probe_timeout - 0.1)  # the old address is still being verified
+    ping = force_probe(bench, wide=False)
+    assert bench.member("x").address == address_of("x")
+    bench.wait(0.2)
+    assert bench.member("x").address == moved
+    bench.wait(4 * ROUND)
+    assert not ping_reqs_of(bench, ping.sequence)
+    assert not bench.engine.is_isolated
+    assert not is_suspected(bench, "x")
 
 
 # -- evidence from the kernel -----------------------------------------------------------

@@ -33,3 +33,8 @@ def test_a_load_balancer_that_leads_a_dial_to_a_leaving_member_is_tried_again():
 def test_a_reloaded_worker_on_a_crashed_strangers_port_may_report_the_survivors_traffic():
     history = play(1799107603058)
     assert history.excuses.counts[Excuse.REUSED_PORT] > 0
+
+
+@pytest.mark.long
+def test_a_reloaded_worker_that_corrects_its_address_does_not_isolate_its_only_peer():
+    play(1799117696650)
