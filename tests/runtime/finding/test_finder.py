@@ -29,7 +29,7 @@ from trio_gossip import (
     MemberState,
 )
 from trio_gossip._runtime.finding.finder import Finder
-from trio_gossip._runtime.readiness import Readiness
+from trio_gossip._runtime.readiness import Hold, Readiness
 from trio_gossip.services._finding.finding import ROUND_SECONDS
 from trio_gossip.services._finding.silence import GRACE_SECONDS, VACANT_SECONDS
 
@@ -108,6 +108,25 @@ async def test_a_member_without_beacons_dials_a_refusing_seed_until_it_is_admitt
     assert due_hosts(finder) == [SEED]
     await run_some_rounds(finder)
     assert due_hosts(finder) == []
+
+
+@pytest.mark.parametrize("has_left", [False, True])
+async def test_a_round_reports_a_refusal_unless_the_member_has_left_meanwhile(
+    autojump_clock, host, has_left
+):
+    async def visit(address):
+        await trio.lowlevel.checkpoint()
+        draining.is_over = has_left
+        return JoinResult(address.host, error=WRONG_KEY)
+
+    draining = SimpleNamespace(is_over=False, wake=lambda: None)
+    server = SimpleNamespace(add=lambda *_: None)
+    readiness = Readiness(host)
+    finder = Finder(host, readiness, draining, client=None, server=server, visit=visit)
+    finder.finding.set_seeds({SEED: [Address(SEED, 0)]}, START)
+    host.transport.locator.beacons = {FIRST: beacon_of("a")}
+    await run_some_rounds(finder)
+    assert (Hold.REFUSED in readiness) is not has_left
 
 
 # -- reports ----------------------------------------------------------------------------

@@ -30,6 +30,11 @@ def test_a_load_balancer_that_leads_a_dial_to_a_leaving_member_is_tried_again():
 
 
 @pytest.mark.long
+def test_a_worker_that_leaves_during_a_search_reports_no_refusal():
+    play(23388545387244, scenes=("locked_store",), steps=1)
+
+
+@pytest.mark.long
 def test_a_reloaded_worker_on_a_crashed_strangers_port_may_report_the_survivors_traffic():
     history = play(1799107603058)
     assert history.excuses.counts[Excuse.REUSED_PORT] > 0
