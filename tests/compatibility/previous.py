@@ -13,17 +13,17 @@ from pathlib import Path
 
 import pytest
 
-from tests.compatibility.versions import COMMITS, VERSIONS, read_history
+from tests.compatibility.versions import PREVIOUS, PREVIOUS_COMMIT, read_history
 from tests.project.files import ROOT
 
 SOURCE_FOLDERS = ("trio_gossip", "transports")
 
 
-def check_out(version, folder):
-    """Fill ``folder`` with a release whose source is replaced by that of the working tree."""
+def check_out(folder):
+    """Fill ``folder`` with the previous release, but with the source of the working tree."""
     # A clone and not an archive, because some tests read the history or the list of tracked files.
     read_history("clone", "--shared", "--no-checkout", ROOT, folder)
-    read_history("-C", folder, "checkout", "--detach", COMMITS[version])
+    read_history("-C", folder, "checkout", "--detach", PREVIOUS_COMMIT)
     for name in SOURCE_FOLDERS:
         shutil.rmtree(folder / name)
         shutil.copytree(ROOT / name, folder / name, ignore=shutil.ignore_patterns("__pycache__"))
@@ -43,13 +43,12 @@ def run_quick_tests(folder, arguments):
 
 
 def main(arguments):
-    previous = VERSIONS[-1]
-    with tempfile.TemporaryDirectory(prefix=f"trio-gossip-{previous}-") as name:
+    with tempfile.TemporaryDirectory(prefix=f"trio-gossip-{PREVIOUS}-") as name:
         folder = Path(name)
         try:
-            check_out(previous, folder)
+            check_out(folder)
         except (pytest.skip.Exception, pytest.fail.Exception) as error:
-            return f"cannot check out {previous}: {error}"
+            return f"cannot check out {PREVIOUS}: {error}"
         return run_quick_tests(folder, arguments)
 
 
