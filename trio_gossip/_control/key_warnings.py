@@ -1,7 +1,7 @@
 """The warnings of ``keys remove`` about keys that still admit to the cluster.
 
-They end the text in the row of the member that was asked, because commands of older versions
-reject any other kind of row.
+They end the text in the row of the member that was asked, because commands reject any other
+kind of row.
 """
 
 from __future__ import annotations

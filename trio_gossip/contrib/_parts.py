@@ -1,7 +1,7 @@
 """Splitting and joining of messages that are too large for a topic.
 
-A part starts with a byte that starts neither MessagePack nor UTF-8, so a build that knows no parts
-counts it as malformed.
+A part starts with a byte that starts neither MessagePack nor UTF-8, which tells it from a whole
+message.
 """
 
 from __future__ import annotations

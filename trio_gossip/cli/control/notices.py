@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def warn_if_unready(control: str, as_json: bool) -> None:
-    """Warn if a member says that it is not ready. One before version 0.12 never does.
+    """Warn if a member says that it is not ready.
 
     Raises:
         BadInputError: No member responded.

@@ -26,7 +26,6 @@ from trio_gossip.services._hints.wire import OFFER, WANT, HintList, Introduction
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
-    from trio_gossip._model.members import Member
     from trio_gossip.engine._service import Host
 
 SMALL_CLUSTER_MAX: Final = 32
@@ -71,11 +70,6 @@ _CANDIDATES: Final = 16
 def round_seconds(members: int) -> float:
     """Return the length of a round, or 0 for a small cluster."""
     return 0.0 if members <= SMALL_CLUSTER_MAX else min(members / ROUND_RATE, ROUND_SECONDS_MAX)
-
-
-def takes_rounds(member: Member) -> bool:
-    """Return whether a member sends hints. One that does not must not wait for rounds."""
-    return supports(member, HINTS_CAPABILITY)
 
 
 class ChangeSender(Protocol):
@@ -172,7 +166,7 @@ class Hints(Service):
         homes: list[str] = []
         for name in self._owners(key, _CANDIDATES):
             member = self._host.find(name)
-            if member is not None and takes_rounds(member):
+            if member is not None and supports(member, HINTS_CAPABILITY):
                 homes.append(name)
                 if len(homes) == HOMES:
                     break

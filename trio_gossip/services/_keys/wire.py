@@ -122,7 +122,7 @@ def decode_request_untrusted(payload: bytes) -> KeyRequest:
 
 
 def encode_answer(error: str, ids: tuple[bytes, ...], warning: str = "") -> bytes:
-    """Encode a response. An empty ``error`` means success. Older builds reject a ``warning``."""
+    """Encode a response. An empty ``error`` means success."""
     more = [_printable(warning)] if warning else []
     return dumps([KEYS_VERSION, _printable(error), b"".join(ids[:IDS_MAX]), *more])
 

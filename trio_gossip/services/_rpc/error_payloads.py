@@ -1,7 +1,7 @@
 """The payloads of two special errors of a handler: a declared error, and an invalid request.
 
 An ordinary error travels as the last line of its traceback, ``module.Name: message``. The special
-ones keep that form and differ only in the module, so a caller of any version can read them.
+ones keep that form and differ only in the module, so every caller can read them.
 """
 
 from __future__ import annotations

@@ -243,7 +243,7 @@ class Inlet(_End):
         self._read += len(data)
         items = self._split()
         # Report after half of the initial window, so that the sender can go on while the report
-        # travels. A wide window is no reason to wait longer: senders before 0.11 ignore it.
+        # travels.
         if self._read - self._reported >= STREAM_WINDOW_BYTES // 2:
             self._reported = self._read
             missing = 0 if items else self._missing()
