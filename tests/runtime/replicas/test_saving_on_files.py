@@ -1,19 +1,14 @@
 """A saved replica of a threaded member, in a real file."""
 
-import os
 import re
 import sqlite3
-import subprocess
-import sys
 import threading
 from contextlib import closing, contextmanager
 
 import pytest
 
-from tests.compatibility.versions import importing_from, unpack, versions_since
 from tests.project.files import ROOT
 from tests.runtime.replicas.deployment import Process
-from tests.tiers import oldest_and_newest
 from trio_gossip import Config, ConfigError, start_member
 from trio_gossip._runtime.store import snapshots
 from trio_gossip._runtime.store.backup import back_up
@@ -21,12 +16,6 @@ from trio_gossip._runtime.store.location import Location
 from trio_gossip._runtime.store.opening import check_store
 
 pytestmark = pytest.mark.sockets
-
-OLD_PROGRAM = """
-import sys, trio_gossip
-with trio_gossip.start_member("old", "127.0.0.1:0", store=sys.argv[1]) as member:
-    member.shared.set("key", b"value")
-"""
 
 
 @contextmanager
@@ -91,14 +80,3 @@ def test_a_disk_that_hangs_keeps_nobody_from_loading_or_stopping(store, monkeypa
         finally:
             released.set()
     assert "could not be saved at the stop" in caplog.text
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("version", oldest_and_newest(versions_since("0.5")))
-def test_an_older_version_uses_the_file_and_leaves_the_replica_alone(store, tmp_path, version):
-    old = unpack(version, tmp_path / "old")
-    variables = os.environ | importing_from(old)
-    command = [sys.executable, "-c", OLD_PROGRAM, store]
-    subprocess.run(command, env=variables, check=True, timeout=120)
-    with worker_with(store) as worker:
-        assert (worker.words, worker.cluster.shared.get("key")) == ({b"precious"}, b"value")

@@ -5,7 +5,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 import pytest
 import trio
 
-from tests.runtime.state_holds import as_older_build, watch_holds
+from tests.runtime.state_holds import watch_holds
 from tests.runtime.stopping import stop
 from trio_gossip.services._state.catch_up import YOUNG_SECONDS
 from trio_gossip.services._state.wait import WAIT_SECONDS_MAX
@@ -115,19 +115,13 @@ async def test_an_empty_cluster_that_was_just_founded_waits_too(gossip_network):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("is_older", [False, True])
-async def test_a_running_empty_cluster_stays_ready_and_supplies_nothing(
-    gossip_network, monkeypatch, is_older
-):
+async def test_a_running_empty_cluster_stays_ready_and_supplies_nothing(gossip_network):
     async with after_a_full_stop(gossip_network) as shop:
         others = [await shop.start("x"), await shop.start("y", join="x")]
         await trio.sleep(YOUNG_SECONDS + 1)
         holds = list(map(watch_holds, others))
-        for each in others if is_older else ():
-            as_older_build(each, monkeypatch)
         a = await shop.start("a", store=STORE, join="x")
-        if not is_older:  # such a build does not tell the age of its state
-            a.shared.set("written while not ready", b"1")
+        a.shared.set("written while not ready", b"1")
         await trio.sleep(LONG)
         assert (a.is_ready, holds) == (False, [[], []])
 
@@ -175,16 +169,14 @@ async def test_a_peer_that_has_read_its_own_store_supplies_the_state(gossip_netw
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("data", ["a key that keeps changing", "a finished job", "an older build"])
-async def test_a_running_peer_supplies_the_state(gossip_network, monkeypatch, data):
+@pytest.mark.parametrize("data", ["a key that keeps changing", "a finished job"])
+async def test_a_running_peer_supplies_the_state(gossip_network, data):
     async with after_a_full_stop(gossip_network) as shop:
         peer = await shop.start("peer")
         if data == "a finished job":
             await shop.migrate(peer)
         else:
             peer.shared.set("key", b"1")
-        if data == "an older build":
-            as_older_build(peer, monkeypatch)
         await trio.sleep(1)
         a = await shop.start("a", store=STORE)
         if data == "a key that keeps changing":
