@@ -1,4 +1,4 @@
-"""Split the cases of a parametrised test between the tiers, which CONTRIBUTING.md describes."""
+"""Split the cases of a parametrised test between the tiers, which tests/README.md describes."""
 
 from collections.abc import Sequence
 
@@ -25,11 +25,6 @@ def only_in_ci(chosen: Sequence[object], values: Sequence[object]) -> list[objec
     """Return the values for ``parametrize``, with all but the chosen ones marked ``slow``."""
     assert all(value in values for value in chosen), "CI would not play a chosen value"
     return [value if value in chosen else slow(value) for value in values]
-
-
-def oldest_and_newest(versions: Sequence[str]) -> list[object]:
-    """Return the versions for ``parametrize``, of which CI plays only the two ends."""
-    return only_in_ci([versions[0], versions[-1]], versions)
 
 
 def history_seeds(seeds: Sequence[int], quick: int) -> list[object]:

@@ -13,7 +13,7 @@ jobs:
     env: {REQUIRE_OLD_VERSIONS: "1"}
     steps:
       - uses: actions/checkout@v7
-        with: {fetch-depth: 0} # tests extract older versions from the history
+        with: {fetch-depth: 0} # tests extract the previous release from the history
       - uses: actions/setup-python@v7
         with: {python-version: "${{ matrix.python }}"}
       - run: make test

@@ -11,7 +11,7 @@ import yaml
 from prometheus_client import CollectorRegistry, generate_latest, start_http_server
 
 from tests.api.scraping import registered, samples, troubles
-from tests.compatibility.versions import current_version
+from tests.compatibility.versions import CURRENT
 from tests.project.files import ROOT
 from tests.transports.tls_helpers import over
 from trio_gossip import Cluster, Config, LocalProtocolError, open_cluster
@@ -72,7 +72,7 @@ async def test_metrics_follow_the_cluster(gossip_network):
         assert found["members", "alive"] == 2
         assert found["members", "failed"] == 1
         versions = {key[1]: value for key, value in found.items() if key[0] == "member_versions"}
-        assert versions == {current_version(): 2}, "the failed member does not count"
+        assert versions == {CURRENT: 2}, "the failed member does not count"
         assert found["member_changes_total", "failed"] == 1
         assert found["probes_total", "answered"] > 0
         counted = found["probe_round_trip_seconds_count",]

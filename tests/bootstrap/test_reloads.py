@@ -153,7 +153,7 @@ def test_each_application_is_one_cluster_after_every_step(tmp_path, gossip_seed)
 
 @pytest.mark.parametrize("with_keys", last_in_ci([False, True]))
 def test_old_and_new_members_find_each_other_wherever_two_old_ones_do(tmp_path, with_keys):
-    versions = {"new": ROOT, "old": unpack("0.4", tmp_path / "old")}
+    versions = {"new": ROOT, "old": unpack(tmp_path / "old")}
     with site(tmp_path, versions, with_keys=with_keys) as running:
         for first, second in (("old", "new"), ("new", "old")):
             for seed_is_late in (False, True):

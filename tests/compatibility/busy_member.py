@@ -1,10 +1,9 @@
-"""A member of version 0.6 or later that makes traffic and reports it, until its input ends.
+"""A member of either version that makes traffic and reports it, until its input ends.
 
 Arguments: a name, the store, the address, the quorum (hosts with commas between them, or empty) and
 the seeds. Each line of output is ``[event, value]``. A line of input ends only the traffic.
 """
 
-import inspect
 import json
 import logging
 import random
@@ -93,7 +92,7 @@ async def follow_presence(cluster, name):
 
 
 async def replicate_names(cluster, name):
-    """Add this member to a replica, which is saved if this version can do that."""
+    """Add this member to a replica that is saved."""
     names = {name}
 
     def snapshot():
@@ -102,25 +101,21 @@ async def replicate_names(cluster, name):
     def merge(data):
         names.update(json.loads(data))
 
-    can_save = "save" in inspect.signature(cluster.replicate).parameters
-    options = {"save": True} if can_save else {}
-    await cluster.replicate("names", snapshot=snapshot, merge=merge, **options)
+    await cluster.replicate("names", snapshot=snapshot, merge=merge, save=True)
     report("replica", sorted(names))
 
 
 async def make_traffic(cluster, name, stop):
     """Call, publish and write in each round. Only the shared keys of odd rounds stay."""
-    tokens = cluster.expiring("tokens", ttl=3600) if hasattr(cluster, "expiring") else None
+    tokens = cluster.expiring("tokens", ttl=3600)
     report("keys", [each.key for each in cluster.shared.items()])
-    if tokens is not None:
-        report("tokens", [each.key for each in tokens.items()])
+    report("tokens", [each.key for each in tokens.items()])
     for number in count():
         response = await cluster.ask_any("role=web", DOUBLE, Number(name, number), timeout=30)
         assert response == Number(name, 2 * number)
         cluster.publish_json("rounds", [name, number])
         cluster.shared.set_json(f"{name}/{number}", number)
-        if tokens is not None:
-            tokens.set_json(f"{name}/{number}", number)
+        tokens.set_json(f"{name}/{number}", number)
         report("round", number)
         if number % 2:
             cluster.shared.delete(f"{name}/{number - 1}")
@@ -168,15 +163,14 @@ async def report_end_of_readiness(cluster):
 async def main(name, store, address, quorum, *seeds):
     report("version", VERSION)
     options = {"join": seeds, "keyring": "cluster.keys", "store": store, "tags": {"role": "web"}}
-    if quorum:  # versions before 0.9 refuse the option
+    if quorum:
         options["quorum"] = quorum.split(",")
     async with open_member(name, address, **options) as cluster:
         cluster.answers(DOUBLE)(double)
         cluster.answers(REVERSE)(reverse)
         cluster.answers(ECHO)(echo)
         await cluster.wait_ready()
-        if hasattr(cluster, "replicate"):
-            await replicate_names(cluster, name)
+        await replicate_names(cluster, name)
         await cluster.run_once("migrate", migrate)
         cluster.add_cron("tick", "* * * * * *", tick)
         cluster.add_singleton("lead", lead)

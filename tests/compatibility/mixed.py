@@ -1,4 +1,4 @@
-"""A cluster of real processes, some of which run an older version of the code."""
+"""A cluster of real processes, some of which run the previous release."""
 
 import json
 import os
@@ -56,7 +56,7 @@ class Life:
         self.counted = []
         self.has_ended = False
         self.member_life = 0
-        """The ``Member.life`` of this process, or 0 if its version has none."""
+        """The ``Member.life`` of this process, or 0 until it has reported."""
         self.failures = []
         """The metadata and the ``life`` of the member in each ``MemberFailed``."""
         self._changed = changed
@@ -188,10 +188,6 @@ class MixedCluster:
         reporters = [life for name, life in self._living.items() if name != but]
         self._wait(lambda: all((event, about) in life.events for life in reporters))
 
-    def wait_report(self, name, event, about):
-        """Wait until one member has reported this event."""
-        self._wait(lambda: (event, about) in self._living[name].events)
-
     def all_count_each_other(self):
         """Wait until every member lists exactly the processes that are running."""
         present = sorted(life.id for life in self._living.values())
@@ -227,8 +223,8 @@ class MixedCluster:
         ended = [
             f"{life.id} exited unexpectedly" for life in self._living.values() if life.has_ended
         ]
-        # The metadata alone does not identify a failed process. If an old peer relays a restart
-        # without the new life, the failure is reported later, with the successor's metadata.
+        # The metadata alone does not identify a failed process. If a peer relays a restart without
+        # the new life, the failure is reported later, with the successor's metadata.
         ids = {life.member_life: life.id for life in self._lives if life.member_life}
         wrong = [
             f"{life.id} declared {about} failed"

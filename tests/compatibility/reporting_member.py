@@ -1,7 +1,7 @@
 """A member that reports its events as JSON lines, and runs commands from standard input.
 
-``mixed.py`` runs this program with several versions of the library, so it may use only the API that
-all of them have.
+``mixed.py`` runs this program with today's code and with the previous release, so it may use only
+the API that both have.
 """
 
 import json
@@ -15,7 +15,6 @@ import trio_gossip
 import trio_gossip_transports
 from trio_gossip import (
     Config,
-    GossipError,
     JoinError,
     MessageReceived,
     PeerUnreachableError,
@@ -27,7 +26,7 @@ from trio_gossip_transports import open_socket_transport
 def report(cluster, event, about, member=None):
     """Print an event and the current members, whose metadata identifies their processes.
 
-    The line also has the ``life`` of ``member``, or 0 if that is unknown.
+    The line also has the ``life`` of ``member``, or 0 if the event is about no member.
     """
     counted = sorted(each.meta.decode() for each in cluster.members())
     line = {"event": event, "about": about, "life": getattr(member, "life", 0), "counted": counted}
@@ -74,15 +73,8 @@ async def do(cluster, command, *arguments):
             cluster.state.delete(arguments[0])
         case "hold":
             await hold(cluster, arguments[0])
-        case "features":
-            await wait_for_features(cluster)
         case "ping":
             await ping(cluster, arguments[0])
-        case "ask":
-            try:
-                await cluster.ask(arguments[0], "load")
-            except GossipError as error:
-                report(cluster, type(error).__name__, str(error))
 
 
 async def hold(cluster, expected):
@@ -104,13 +96,6 @@ async def hold(cluster, expected):
     report(cluster, "Holds", expected)
 
 
-async def wait_for_features(cluster):
-    """Report once exactly the members of the current version are known to have features."""
-    while any(bool(m.features) != m.name.startswith("new") for m in cluster.members()):
-        await trio.sleep(0.05)  # features arrive without an event
-    report(cluster, "Features", "known")
-
-
 async def ping(cluster, name):
     """Ping a member until it responds, since a busy machine may exceed one ping's timeout."""
     while True:
@@ -130,10 +115,6 @@ def corrupt_gossip(transport):
 
 
 async def main(name, life, port):
-    if name.startswith("new") and "MEMBER_CAPABILITY" in os.environ:
-        from trio_gossip._runtime.messages.sender import MessageSender
-
-        MessageSender.capabilities |= int(os.environ["MEMBER_CAPABILITY"])
     settings = json.loads(os.environ.get("MEMBER_SETTINGS", "{}"))
     async with (
         await open_socket_transport("127.0.0.1", int(port)) as transport,

@@ -13,11 +13,6 @@ from tests.compatibility.versions import importing_from, unpack
 
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
 
-OLDEST = "0.1"
-OLDEST_WITH_ASK = "0.3"
-LAST_WITH_ONE_TAG = "0.13"
-"""The last version whose control socket takes only one tag in a request."""
-
 TAGS = ("--tag", "stage=production", "--tag", "role=web")
 
 
@@ -56,8 +51,7 @@ async def decoded(run, *words):
     return json.loads(output)
 
 
-async def check_first_commands(run):
-    """Check the commands that every version has."""
+async def check_members_and_info(run):
     (record,) = (await decoded(run, "members"))["members"]
     assert (record["name"], record["state"]) == ("a", "alive")
     assert (await decoded(run, "info"))["member"]["address"] == record["address"]
@@ -67,21 +61,12 @@ async def check_first_commands(run):
         assert record["address"] in output
 
 
-async def test_the_oldest_member_serves_what_it_knows_and_refuses_the_rest(tmp_path, socket_folder):
-    async with member_and_commands(unpack(OLDEST, tmp_path), ROOT, socket_folder) as run:
-        await check_first_commands(run)
-        assert (await decoded(run, "members", *TAGS))["members"] == []
-        assert await run("shared", "list") == (1, "")
-        for words in (["ask", "restart"], ["owners", "key"], ["jobs", "run", "report"]):
-            assert await run(*words, *TAGS) == (1, "")
-
-
 @pytest.mark.parametrize("older", ["member", "commands"])
 async def test_commands_work_across_an_upgrade(older, tmp_path, socket_folder):
-    old = unpack(LAST_WITH_ONE_TAG, tmp_path)
+    old = unpack(tmp_path)
     codes = (old, ROOT) if older == "member" else (ROOT, old)
     async with member_and_commands(*codes, socket_folder, *TAGS, "--answer", "echo=cat") as run:
-        await check_first_commands(run)
+        await check_members_and_info(run)
         assert await run("ask", "a", "echo", "hello") == (0, "hello")
         assert await run("ask", "--tag", "role=web", "echo", "hello") == (0, "a: hello\n")
         assert await run("owners", "key", "--tag", "role=web") == (0, "a\n")
@@ -97,8 +82,7 @@ async def test_commands_work_across_an_upgrade(older, tmp_path, socket_folder):
             assert await run(plane, "delete", "key") == (0, "")
 
 
-@pytest.mark.parametrize("version", [OLDEST_WITH_ASK, LAST_WITH_ONE_TAG])
-async def test_an_old_member_never_acts_on_fewer_tags_than_typed(version, tmp_path, socket_folder):
+async def test_an_old_member_never_acts_on_fewer_tags_than_typed(tmp_path, socket_folder):
     restarted = tmp_path / "restarted"
     options = [*TAGS, "--answer", f"restart=touch {shlex.quote(str(restarted))}"]
     half_matching = [
@@ -106,7 +90,7 @@ async def test_an_old_member_never_acts_on_fewer_tags_than_typed(version, tmp_pa
         ["--tag", "role=web", "--tag", "stage=staging"],
         ["--tag", "role=web,stage=staging"],
     ]
-    async with member_and_commands(unpack(version, tmp_path), ROOT, socket_folder, *options) as run:
+    async with member_and_commands(unpack(tmp_path), ROOT, socket_folder, *options) as run:
         for tags in half_matching:
             assert await run("ask", *tags, "restart") == (1, "")
             assert await run("owners", "key", *tags) == (1, "")

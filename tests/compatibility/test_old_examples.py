@@ -1,4 +1,4 @@
-"""The examples of released versions, and their tests, pass unchanged against the current code."""
+"""The examples of the previous release, and their tests, pass unchanged against today's code."""
 
 import os
 import subprocess
@@ -6,9 +6,8 @@ import sys
 
 import pytest
 
-from tests.compatibility.versions import unpack, versions_since
+from tests.compatibility.versions import unpack
 from tests.project.files import ROOT
-from tests.tiers import oldest_and_newest
 
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
 
@@ -27,31 +26,15 @@ def run(folder, *arguments):
     return done.stdout
 
 
-# The example test of 0.1 and its program are byte for byte those of 0.2.
-@pytest.mark.parametrize("version", ["0.2", "0.3"])
-def test_the_example_tests_pass(tmp_path, version):
-    assert " passed" in run(unpack(version, tmp_path, ["docs/examples"]), "-m", "pytest", "-q")
-
-
 @pytest.mark.parametrize("part", ["--ignore=chat", "chat", "rolling_deploy"])
-@pytest.mark.parametrize("version", oldest_and_newest(versions_since("0.6")))
-def test_each_part_of_the_example_tests_passes(tmp_path, version, part):
+def test_each_part_of_the_example_tests_passes(tmp_path, part):
     """Each part has its own ``pytest.ini``."""
     if part in ("chat", "rolling_deploy"):
         for package in ("fastapi", "httpx", "pytest_asyncio"):
             pytest.importorskip(package)
-    assert " passed" in run(unpack(version, tmp_path, ["docs/examples"]), "-m", "pytest", part)
+    assert " passed" in run(unpack(tmp_path, ["docs/examples"]), "-m", "pytest", part)
 
 
-@pytest.mark.parametrize(
-    ("version", "program"),
-    [
-        ("0.1", "first_cluster.py"),
-        ("0.3", "first_cluster.py"),
-        ("0.3", "keys_and_values.py"),
-        ("0.3", "drive_engine.py"),
-        ("0.6", "first_cluster.py"),
-    ],
-)
-def test_the_example_programs_run(tmp_path, version, program):
-    assert run(unpack(version, tmp_path, ["docs/examples"]), program)
+@pytest.mark.parametrize("program", ["first_cluster.py", "drive_engine.py"])
+def test_the_example_programs_run(tmp_path, program):
+    assert run(unpack(tmp_path, ["docs/examples"]), program)

@@ -1,4 +1,4 @@
-"""Every public name, argument, option and web route of earlier versions still exists."""
+"""Every name, argument, option and web route in the previous release's manual still exists."""
 
 from __future__ import annotations
 
@@ -16,10 +16,11 @@ from trio_gossip.cli.commands import commands
 from trio_gossip.web._app import Site
 
 TEXT = Path(__file__).with_name("public_names.txt").read_text().replace("\n    ", " ")
-"""The interface that earlier manuals document.
+"""The interface that the manual of the previous release documents.
 
 The file lists web routes, the options of each command, and each public object, with a class's
-members after it. ``=0`` marks an optional argument. Add to the file, but never remove from it.
+members after it. ``=0`` marks an optional argument. A name leaves the file only with an
+upgrade step in the changelog.
 """
 
 ROUTES, *LINES = TEXT.splitlines()
@@ -54,13 +55,13 @@ def accepts(thing: object, arguments: str) -> bool:
     return True
 
 
-def test_the_web_routes_of_earlier_versions_still_exist():
+def test_the_web_routes_of_the_previous_release_still_exist():
     known = {each.path for each in Site(None, "").app.routes}
     assert {*ROUTES.removeprefix("GET: ").split("; ")} <= known
 
 
 @pytest.mark.parametrize("line", COMMAND_LINES)
-def test_each_command_keeps_the_options_of_earlier_versions(line: str):
+def test_each_command_keeps_the_options_of_the_previous_release(line: str):
     name, _, documented = line.partition(": ")
     command = commands
     for word in name.split()[1:]:
@@ -76,7 +77,7 @@ def test_each_command_keeps_the_options_of_earlier_versions(line: str):
 @pytest.mark.parametrize(
     "line", LINES[len(COMMAND_LINES) :], ids=lambda line: re.split("[(:]", line)[0]
 )
-def test_documented_names_of_earlier_versions_keep_compatible_signatures(line: str):
+def test_documented_names_of_the_previous_release_keep_compatible_signatures(line: str):
     entry, _, members = line.partition(": ")
     name, is_call, arguments = entry.removesuffix(")").partition("(")
     thing = pkgutil.resolve_name(name)

@@ -1,4 +1,4 @@
-"""Members of an older version and the current version form one cluster, for rolling upgrades.
+"""Members of the previous release and of today's code form one cluster.
 
 Three real processes run each version. Every wait fails if a member that was not killed is declared
 failed in the meantime; see ``mixed.py``.
@@ -9,24 +9,17 @@ from contextlib import closing
 import pytest
 
 from tests.compatibility.mixed import MixedCluster
-from tests.compatibility.versions import VERSIONS, unpack
+from tests.compatibility.versions import unpack
 from tests.project.files import ROOT
-from tests.tiers import oldest_and_newest
 
 pytestmark = pytest.mark.sockets
-
-OLDEST = "0.1"
-"""The version of the old members. Use a later one when the wire protocol version changes."""
-
-BETWEEN = "0.2"
-"""A later version, which also has its own way of comparing state."""
 
 of_each_version = pytest.mark.parametrize("version", ["old", "new"])
 
 
 @pytest.fixture(scope="module")
 def members(tmp_path_factory):
-    versions = {"old": unpack(OLDEST, tmp_path_factory.mktemp("old")), "new": ROOT}
+    versions = {"old": unpack(tmp_path_factory.mktemp("old")), "new": ROOT}
     with closing(MixedCluster(versions, size=3)) as cluster:
         cluster.complete()  # if this fails, the tests do not each wait for it again
         yield cluster
@@ -102,22 +95,9 @@ def test_all_members_list_a_member_that_restarts_immediately(cluster, version):
 
 
 @pytest.mark.long
-def test_a_version_without_rpc_refuses_calls_with_a_reason(tmp_path_factory):
-    versions = {"between": unpack(BETWEEN, tmp_path_factory.mktemp("between")), "new": ROOT}
-    with closing(MixedCluster(versions, size=1)) as cluster:
-        cluster.complete()
-        cluster.do("new-1", "ask", "between-1")
-        text = "between-1 refused the RPC connection: between-1 has no service 3"
-        cluster.wait_all_report("QuestionRefusedError", text, but="between-1")
-        cluster.all_count_each_other()
-
-
-@pytest.mark.long
-def test_state_converges_after_a_rolling_update(tmp_path_factory):
-    """Each version writes, changes and deletes keys, including keys that another version wrote."""
-    versions = {"new": ROOT}
-    for name, version in (("old", OLDEST), ("between", BETWEEN)):
-        versions[name] = unpack(version, tmp_path_factory.mktemp(name))
+def test_state_converges_after_a_rolling_update(tmp_path):
+    """Each version writes, changes and deletes keys, including those of the other version."""
+    versions = {"old": unpack(tmp_path), "new": ROOT}
     with closing(MixedCluster(versions, size=1)) as cluster:
         cluster.complete()
         state = {}
@@ -137,46 +117,26 @@ def test_state_converges_after_a_rolling_update(tmp_path_factory):
                 write(name, f"{key}-{name}", "1")
             cluster.do(name, "write-own", "load", "1")
         wait_for_convergence(*(f"{name}/load=1" for name in cluster.names))
-        for name, other in (("old", "between"), ("between", "new"), ("new", "old")):
+        for name, other in (("old", "new"), ("new", "old")):
             write(f"{name}-1", f"changed-{other}-1", "2")
             cluster.do(f"{name}-1", "delete", f"deleted-{other}-1")
             del state[f"deleted-{other}-1"]
             cluster.do(f"{name}-1", "delete-own", "load")
-        for name in ("old-1", "between-1"):
-            cluster.update(name, "new")
-            write(name, f"kept-{name}", "3")
-            cluster.do(name, "write-own", "load", "4")
+        cluster.update("old-1", "new")
+        write("old-1", "kept-old-1", "3")
+        cluster.do("old-1", "write-own", "load", "4")
         cluster.all_count_each_other()
-        wait_for_convergence("old-1/load=4", "between-1/load=4")
+        wait_for_convergence("old-1/load=4")
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("version", oldest_and_newest(VERSIONS))
-def test_a_write_that_gossip_loses_is_repaired_between_versions(version, tmp_path, monkeypatch):
+def test_a_write_that_gossip_loses_is_repaired_between_versions(tmp_path, monkeypatch):
     """Gossip never carries the key ``unheard``; see ``reporting_member.py``."""
     monkeypatch.setenv("MEMBER_SETTINGS", '{"push_pull_interval": 2.0}')
-    versions = {"old": unpack(version, tmp_path), "new": ROOT}
+    versions = {"old": unpack(tmp_path), "new": ROOT}
     with closing(MixedCluster(versions, size=1)) as cluster:
         cluster.complete()
         # The later writes happen after the push/pull of the join.
         for number, writer in enumerate(["old-1", "new-1"] * 2):
             cluster.do(writer, "write", "unheard", str(number))
             cluster.wait_all_report("StateChange", f"unheard {number}")
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("version", oldest_and_newest(["0.1", "0.2", "0.3", "0.4"]))
-def test_each_release_tolerates_features_and_cannot_hide_them(version, tmp_path, monkeypatch):
-    """The new members join through old members only, which drop the features."""
-    monkeypatch.setenv("MEMBER_CAPABILITY", str(1 << 300))
-    monkeypatch.setenv("MEMBER_SETTINGS", '{"push_pull_interval": 1.0}')
-    with closing(MixedCluster({"old": unpack(version, tmp_path), "new": ROOT}, size=2)) as cluster:
-        cluster.complete()
-        cluster.leave("new-2")
-        cluster.complete()
-        for writer in ("old", "new"):
-            cluster.do(f"{writer}-1", "write", writer, "value")
-            cluster.wait_all_report("StateChange", f"{writer} value")
-        for name in ("new-1", "new-2"):
-            cluster.do(name, "features")
-            cluster.wait_report(name, "Features", "known")

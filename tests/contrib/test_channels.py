@@ -6,6 +6,7 @@ import pickle
 import random
 from contextlib import suppress
 from functools import wraps
+from itertools import product
 from types import SimpleNamespace
 
 import pytest
@@ -329,22 +330,19 @@ async def test_malformed_messages_and_gaps_are_counted(make, seed, options, capl
     assert layer.counters["gaps"] >= 1
 
 
-def test_workers_of_a_release_without_split_messages_reach_ours_and_back(
-    options, start_worker, tmp_path
-):
-    old = start_worker("channels", code=unpack("0.4", tmp_path), **options)
+def test_workers_of_the_previous_release_reach_ours_and_back(options, start_worker, tmp_path):
+    old = start_worker("channels", code=unpack(tmp_path), **options)
     workers = [old, start_worker("channels", **options)]
     channels = [worker.run("connect") for worker in workers]
     for sender, channel in zip(workers, reversed(channels), strict=True):
         sender.run("meet", 3)
         sender.run("add", "g", channel)
-    workers[1].run("group_send", "g", "split", 1_000_000)
-    for number, sender in enumerate(workers):
-        sender.run("group_send", "g", number)
+    for number, (sender, padding) in enumerate(product(workers, [0, 1_000_000])):
+        sender.run("group_send", "g", number, padding)
         for worker, channel in zip(workers, channels, strict=True):
             worker.run("wait", channel, number)
-    old.run("wait", channels[0], 1)
-    assert old.run("counters") == {"malformed": 2}
+    for worker in workers:
+        assert worker.run("counters") == {}
 
 
 @on_asyncio

@@ -215,10 +215,8 @@ def test_an_async_server_starts_its_member_outside_of_the_event_loop(monkeypatch
         asyncio.run(connect())
 
 
-def test_workers_of_a_release_without_topics_for_rooms_reach_ours_and_back(
-    options, start_worker, tmp_path
-):
-    old = start_worker("socketio", code=unpack("0.4", tmp_path), **options)
+def test_workers_of_the_previous_release_reach_ours_and_back(options, start_worker, tmp_path):
+    old = start_worker("socketio", code=unpack(tmp_path), **options)
     workers = [old, *(start_worker("socketio", **options) for _ in range(2))]
     sids = [worker.run("connect") for worker in workers]
     for worker, sid in zip(workers, sids, strict=True):
@@ -229,12 +227,11 @@ def test_workers_of_a_release_without_topics_for_rooms_reach_ours_and_back(
         for worker, sid in zip(workers, sids, strict=True):
             assert sender.run("call", sid, "question") == ("question",)
             assert worker.run("report")[sid][-2:] == [number, "question"]
-    old.leave()
     _, sender, bystander = workers
-    sender.run("meet", 3)
     before = bystander.run("delivered")
-    sender.run("send", sids[1], "private")
+    sender.run("send", sids[0], "private")
     sender.run("send", "room", "end")
+    old.run("wait", sids[0], "private")
     bystander.run("wait", sids[2], "end")
     assert bystander.run("delivered") == before + 1
 

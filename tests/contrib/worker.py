@@ -1,6 +1,6 @@
 """A process that uses one adapter, or its counterpart for Redis, and takes commands on stdin.
 
-It also runs on older builds. :class:`Worker` controls it from a test.
+It also runs on the previous release. :class:`Worker` controls it from a test.
 """
 
 import ast

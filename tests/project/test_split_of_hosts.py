@@ -137,16 +137,16 @@ def test_two_of_three_hosts_serve_and_the_third_catches_up(site):
     check_split(site, near, far)
 
 
-def test_a_member_of_0_8_is_the_referee(site, tmp_path):
-    referee = site.start("referee", "one.test", code=unpack("0.8", tmp_path / "old"))
+def test_a_member_of_the_previous_release_is_the_referee(site, tmp_path):
+    referee = site.start("referee", "one.test", code=unpack(tmp_path / "old"))
     near = [site.start("b", "two.test", quorum=["one.test"]), referee]
     far = [site.start(name, "three.test", quorum=["one.test"]) for name in ("c", "d")]
     check_split(site, near, far)
 
 
-def test_members_of_0_9_and_of_today_share_a_quorum(site, tmp_path):
+def test_members_of_the_previous_release_and_of_today_share_a_quorum(site, tmp_path):
     """Each version needs the other's vote during the split, and both are on the far side."""
-    old = unpack("0.9", tmp_path / "old")
+    old = unpack(tmp_path / "old")
     quorum = list(ADDRESSES)
     near = [
         site.start("a", "one.test", quorum=quorum),

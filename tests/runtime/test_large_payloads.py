@@ -1,4 +1,4 @@
-"""Large payloads on real sockets: what stays in memory, and what earlier releases accept."""
+"""Large payloads on real sockets: what stays in memory, and what the previous release accepts."""
 
 import gc
 import os
@@ -66,7 +66,7 @@ async def test_idle_connections_keep_no_part_of_a_large_message(security, tmp_pa
 
 ECHO = """
 import sys
-from trio_gossip_transports import start_member
+from trio_gossip import start_member
 
 cluster = start_member("old", "127.0.0.1:0")
 cluster.answers("echo")(lambda question: question.payload)
@@ -75,9 +75,8 @@ sys.stdin.read()
 """
 
 
-@pytest.mark.parametrize("version", ["0.3", "0.4", "0.5"])
-def test_an_earlier_release_accepts_the_chunks_of_a_long_call(version, tmp_path):
-    unpack(version, tmp_path)
+def test_the_previous_release_accepts_the_chunks_of_a_long_call(tmp_path):
+    unpack(tmp_path)
     payload = os.urandom(SIZE)
     with (
         subprocess.Popen(

@@ -10,7 +10,7 @@ from itertools import count, product
 
 import pytest
 
-from tests.compatibility.versions import VERSIONS, unpack
+from tests.compatibility.versions import unpack
 from tests.project.files import ROOT
 from tests.servers.deployment import HOSTS, LASTING_HOSTS, deployment
 from trio_gossip._util.version import VERSION
@@ -105,7 +105,7 @@ def check_that_a_split_is_reported(cluster):
 
 
 def test_deploys_raise_no_alarm_and_a_split_reports_its_doubled_jobs(tmp_path, pytestconfig):
-    previous = unpack(VERSIONS[-1], tmp_path / "previous")
+    previous = unpack(tmp_path / "previous")
     end = time.monotonic() + 60 * pytestconfig.getoption("healthy_minutes")
     releases = count()
     with deployment(tmp_path) as cluster:

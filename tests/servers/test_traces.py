@@ -16,12 +16,21 @@ from tests.compatibility.versions import importing_from, unpack
 from tests.project.files import ROOT
 from tests.spans import paths, record_spans
 from trio_gossip import start_member
-from trio_gossip._runtime.rpc import client
 from trio_gossip._util.version import VERSION
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
 INSTRUMENT = ("-c", "from opentelemetry.instrumentation.auto_instrumentation import run; run()")
+
+UNTRACED_MEMBER = """
+import sys
+from trio_gossip import start_member
+
+with start_member("other", "127.0.0.1:0", join=sys.argv[1:]) as other:
+    other.answers("work")(lambda _: b"other")
+    print(other.ask("new", "work").decode(), flush=True)
+    sys.stdin.read()
+"""
 
 
 @pytest.fixture
@@ -80,21 +89,16 @@ def test_a_request_to_fastapi_that_calls_another_process_is_one_trace(start, tmp
     assert path.endswith(" > client greet > server greet > lookup")
 
 
-@pytest.mark.parametrize("peer", ["untraced", "old", "old, taken for its predecessor"])
-def test_calls_pass_to_and_from_a_member_that_does_not_trace(start, tmp_path, monkeypatch, peer):
-    code = ROOT if peer == "untraced" else unpack("0.5", tmp_path)
-    if "predecessor" in peer:  # as after a rollback, before the restart is known
-        monkeypatch.setattr(client, "supports", lambda *_: True)
-    with record_spans() as spans, start_member("new", "127.0.0.1:0", tags={"role": "new"}) as new:
+@pytest.mark.parametrize("peer", ["untraced", "old"])
+def test_calls_pass_to_and_from_a_member_that_does_not_trace(start, tmp_path, peer):
+    code = ROOT if peer == "untraced" else unpack(tmp_path)
+    with record_spans() as spans, start_member("new", "127.0.0.1:0") as new:
         new.answers("work")(lambda _: b"new")
-        program = ROOT / "tests" / "compatibility" / "calling.py"
-        other = start(program, "other", str(new.local.address), **importing_from(code))
-        other.stdout.readline()
+        other = start("-c", UNTRACED_MEMBER, str(new.local.address), **importing_from(code))
+        assert other.stdout.readline() == "new\n"
         new.within(PATIENCE).wait_member("other")
         for size in (1, new.config.message_bytes_max):
-            assert new.within(PATIENCE).ask("other", "work", b"5".ljust(size)) == b"other"
-        print("role=new 1 10 3", file=other.stdin, flush=True)
-        assert json.loads(other.stdout.readline()) == {"new": 1}
+            assert new.within(PATIENCE).ask("other", "work", bytes(size)) == b"other"
     assert spans.paths() == ["client work", "client work", "server work"]
 
 

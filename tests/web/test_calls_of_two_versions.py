@@ -1,4 +1,4 @@
-"""Workers of old versions and of today's code on one HTTP address read each other's figures."""
+"""Workers of two versions on one HTTP address read each other's figures."""
 
 import json
 import os
@@ -61,7 +61,7 @@ def table_of_two_workers(http):
 
 @pytest.mark.parametrize("names", [("old", "new"), ("new", "old")], ids="-then-".join)
 def test_either_version_serves_the_figures_of_both(names, tmp_path):
-    codes = {"old": unpack("0.8", tmp_path), "new": ROOT}
+    codes = {"old": unpack(tmp_path), "new": ROOT}
     http = f"127.0.0.1:{lasting_port()}"
     with ExitStack() as stack:
         for name in names:
@@ -73,10 +73,9 @@ def test_either_version_serves_the_figures_of_both(names, tmp_path):
         assert sum(period["calls"] for period in row["history"]) == 2
 
 
-@pytest.mark.parametrize("version", ["0.8", "0.9"])
-def test_an_old_worker_shows_the_unfit_responses_of_a_new_one(version, tmp_path):
+def test_an_old_worker_shows_the_unfit_responses_of_a_new_one(tmp_path):
     http = f"127.0.0.1:{lasting_port()}"
-    with worker("old", unpack(version, tmp_path), http), worker("unfit", ROOT, http):
+    with worker("old", unpack(tmp_path), http), worker("unfit", ROOT, http):
         made, served = table_of_two_workers(http)["calls"]
     assert (made["is_failing"], made["last_error"]) == (True, "response does not fit")
     assert not served["is_failing"]

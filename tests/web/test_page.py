@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from tests.cli.processes import PATIENCE, agent, run
-from tests.compatibility.versions import current_version
+from tests.compatibility.versions import CURRENT
 from tests.kernel import HAS_IPV6
 from tests.web.live_page import HERE, TOKEN, ask, browser, shows
 from trio_gossip import Config, ContactLost, open_member, serve_cluster
@@ -41,7 +41,7 @@ async def test_the_api_serves_members_state_explanations_and_metrics(gossip_netw
         assert found["reached"] == "yes"
         assert [each["name"] for each in found["members"]] == ["a", "b", "c"]
         assert [each["tags"] for each in found["members"]] == [{"role": "<b>"}] * 3
-        assert {each["version"] for each in found["members"]} == {current_version()}
+        assert {each["version"] for each in found["members"]} == {CURRENT}
         assert sum(each["round_trip"] is not None for each in found["members"]) >= 1
         assert await get_json("/state") == {"items": [{"key": "load", "owner": "a", "value": "1"}]}
         assert (await get_json("/shared?prefix=lead"))["items"][0]["value"] == "<i>"
@@ -393,7 +393,7 @@ async def test_the_page_shows_left_members_tag_filters_and_isolation(browser, mo
             await shown("left since ", "#rows")
             await shown("it left gracefully", "#rows")
             names = "[...document.querySelectorAll('td:first-child button')].map(b => b.innerText)"
-            await shown(current_version(), "#rows .alive td:nth-child(5)")
+            await shown(CURRENT, "#rows .alive td:nth-child(5)")
             assert await value(names) == [f"payments-…1-7d9f8b6c5d-{each}" for each in "abc"]
             for count, is_whole in ((8, True), (40, False)):
                 given = [f"ip-10-0-1-23-48213-a1b2{each:02}" for each in range(count)]

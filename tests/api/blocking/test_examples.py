@@ -1,13 +1,11 @@
-"""The asyncio and thread examples that name a remote seed, run against a member on loopback."""
+"""The FastAPI example, which names remote seeds, run against a member on loopback."""
 
 import asyncio
 import runpy
-from contextlib import closing
 
 import pytest
 
 import trio_gossip
-import trio_gossip_transports
 from tests.compatibility.versions import unpack
 from tests.project.files import ROOT
 from trio_gossip import open_member, start_member
@@ -18,35 +16,26 @@ HERE = "127.0.0.1:0"
 SOON = 30
 
 
-@pytest.fixture
-def version():
-    return "0.3"
+@pytest.fixture(params=["today", "previous"])
+def examples(request, tmp_path):
+    """Return the examples directory of the working tree or of the previous release."""
+    root = ROOT if request.param == "today" else unpack(tmp_path, ["docs/examples"])
+    return root / "docs" / "examples"
 
 
 @pytest.fixture
-def examples(version, tmp_path):
-    """Return the examples directory of a released version or of the working tree."""
-    if version == "today":
-        return ROOT / "docs" / "examples"
-    return unpack(version, tmp_path, ["docs/examples"]) / "docs" / "examples"
+def a(monkeypatch):
+    """Provide a member, which the example joins instead of its remote seeds."""
 
+    def open_here(name, *, join, **more):
+        assert join == ["10.0.0.2", "10.0.0.3"]
+        return open_member(name, HERE, join=[a.local.address], **more)
 
-@pytest.fixture
-def run(monkeypatch, examples, version):
-    """Provide a function that runs an example, which joins ``a`` instead of its remote seeds."""
-    seeds = ["10.0.0.2", "10.0.0.3"] if version == "today" else ["10.0.0.2"]
     with start_member("a", HERE) as a:
-        for opener in (open_member, start_member):
-
-            def here(name, *, join, opener=opener, **more):
-                assert join == seeds
-                return opener(name, HERE, join=[a.local.address], **more)
-
-            monkeypatch.setattr(trio_gossip, opener.__name__, here)
-            monkeypatch.setattr(trio_gossip_transports, opener.__name__, here)
+        monkeypatch.setattr(trio_gossip, "open_member", open_here)
         a.answers("shorten")(lambda question: question.payload[-5:])
         a.update_tags({"role": "worker"})
-        yield a.within(SOON), lambda name: runpy.run_path(str(examples / name))
+        yield a.within(SOON)
 
 
 def names(a):
@@ -54,13 +43,11 @@ def names(a):
 
 
 @pytest.mark.long  # only the long tier installs fastapi
-@pytest.mark.parametrize("version", ["today", "0.3"])
-def test_a_fastapi_worker_is_a_member_while_it_serves(run):
+def test_a_fastapi_worker_is_a_member_while_it_serves(a, examples):
     pytest.importorskip("fastapi")
-    a, run_example = run
 
     async def serve():
-        example = run_example("web_fastapi.py")
+        example = runpy.run_path(str(examples / "web_fastapi.py"))
         async with example["app"].router.lifespan_context(example["app"]):
             assert {*await example["members"]()} == names(a)
             assert len(names(a)) == 2
@@ -69,29 +56,3 @@ def test_a_fastapi_worker_is_a_member_while_it_serves(run):
 
     name = asyncio.run(asyncio.wait_for(serve(), SOON))
     a.wait_member(name, state="left")
-
-
-@pytest.mark.long  # only the long tier installs flask
-def test_a_flask_worker_is_a_member_once_started(run):
-    pytest.importorskip("flask")
-    a, run_example = run
-    example = run_example("web_flask.py")
-    assert names(a) == {"a"}
-    # Each request counts as a user of the member, so the end of a `with` block would not stop it.
-    with closing(example["cluster"]()):
-        for _ in range(2):
-            found = example["app"].test_client().get("/members").json
-            assert {*found} == names(a)
-            assert len(found) == 2
-
-
-@pytest.mark.long
-def test_the_threads_example_prints_the_expected_output(run, capsys):
-    _, run_example = run
-    run_example("script_threads.py")
-    printed = capsys.readouterr().out.splitlines()
-    assert printed[0] == "b'a lon'"
-    assert printed[1] in {"b'for t'", "b' busy'"}
-    assert {"worker-1 b'for a'", "a b' them'"} <= {*printed}
-    assert printed.index("worker-1 writes the report") < printed.index("written")
-    assert "MemberLeft" in printed

@@ -163,7 +163,7 @@ def test_a_handler_and_a_job_under_asyncio_may_call_leave(caplog):
 
 OLD_MEMBER = """
 import sys
-from trio_gossip_transports import start_member
+from trio_gossip import start_member
 
 cluster = start_member("old", "127.0.0.1:0")
 print(cluster.local.address, flush=True)
@@ -172,8 +172,8 @@ print(len(cluster.shared.items()))
 """
 
 
-def test_writes_are_flushed_to_a_member_of_an_earlier_commit(tmp_path, caplog):
-    unpack("0.3", tmp_path)
+def test_writes_are_flushed_to_a_member_of_the_previous_release(tmp_path, caplog):
+    unpack(tmp_path)
     with subprocess.Popen(
         [sys.executable, "-c", OLD_MEMBER],
         cwd=tmp_path,

@@ -6,11 +6,10 @@ import time
 import pytest
 import trio
 
-from tests.cli.control.control_helpers import connect, serving
+from tests.cli.control.control_helpers import connect
 from tests.cli.processes import PATIENCE, agent, command, running
-from tests.compatibility.versions import current_version
+from tests.compatibility.versions import CURRENT
 from trio_gossip._control.handlers import MONITORS_MAX
-from trio_gossip._control.server import RequestError
 from trio_gossip._control.wire import pack
 from trio_gossip.cli.control.local import info_lines
 from trio_gossip.cli.control.members import LEFT_SHOWN, member_lines, shortened
@@ -73,9 +72,9 @@ def test_the_version_has_a_column_unless_no_member_has_one(width):
         members = [member(POD + str(at)) | {"version": each} for at, each in enumerate(versions)]
         return list(member_lines({"members": members}, width=width))
 
-    title, first, second, *_ = table("0.6", "0.2 or 0.3")
+    title, first, second, *_ = table("0.18", "10.100")
     start = title.index("version")
-    assert [line[start:].strip() for line in (first, second)] == ["0.6", "0.2 or 0.3"]
+    assert [line[start:].strip() for line in (first, second)] == ["0.18", "10.100"]
     assert width is None or len(second) <= width
     assert "version" not in table(None, None)[0]
 
@@ -123,20 +122,6 @@ def test_the_cut_off_warning_is_printed_first():
 # -- with agents ------------------------------------------------------------------------
 
 
-@pytest.mark.sockets
-async def test_members_works_with_an_agent_of_an_earlier_version(socket_folder):
-    async def earlier(request, arguments):
-        await trio.lowlevel.checkpoint()
-        if arguments:
-            raise RequestError(f"this agent knows no request {request!r} of this form")
-        return [("b", "10.0.0.2:7946", "failed", 1, b"")]
-
-    async with serving(socket_folder / "a.sock", earlier):
-        assert "10.0.0.2:7946  failed" in await output_of(
-            "members", "--control", socket_folder / "a.sock"
-        )
-
-
 @pytest.mark.long
 @pytest.mark.sockets
 async def test_a_failed_member_is_listed_explained_and_forgotten():
@@ -160,7 +145,7 @@ async def test_a_failed_member_is_listed_explained_and_forgotten():
         ours = ("--control", "...-a")
         found = json.loads(await output_of("members", "--json", *ours))["members"][-1]
         assert (found["name"], found["state"]) == (c, "failed")
-        assert found["version"] == current_version()
+        assert found["version"] == CURRENT
         assert found["why"].startswith(WHY)
         assert "2 of 3 active" in await output_of("info", *ours)
         assert f"{c} failed: {WHY}" in await output_of("explain", *ours)

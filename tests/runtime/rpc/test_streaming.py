@@ -1,32 +1,21 @@
-"""Streaming calls between members: crashes, drains, retries, limits and an older version."""
+"""Streaming calls between members: crashes, drains, retries and limits."""
 
-import json
-import os
 import random
-import subprocess
-import sys
 from contextlib import AsyncExitStack
 from itertools import count, islice
 
 import pytest
 import trio
 
-from tests.compatibility.mixed import PATIENCE
-from tests.compatibility.versions import importing_from, unpack
-from tests.project.files import ROOT
 from tests.spans import record_spans
 from tests.tiers import first_quick
 from trio_gossip import (
     AnswerError,
     CallTimeoutError,
-    Config,
     GossipError,
     PeerUnreachableError,
-    QuestionRefusedError,
-    open_cluster,
 )
 from trio_gossip._runtime.rpc.client import IDLE_SECONDS
-from trio_gossip_transports import open_socket_transport
 
 pytestmark = pytest.mark.long
 
@@ -176,48 +165,3 @@ async def test_a_handler_that_is_registered_late_is_checked_for_its_kind(gossip_
                 serve(a, 2) if is_stream else a.answers("count")(trio.sleep)
                 total, error = await read(items)
         assert (total, error and error.reason) == ((2, None) if is_stream else (0, "unsupported"))
-
-
-@pytest.mark.sockets
-def test_a_member_without_streams_gives_and_gets_a_clear_error(tmp_path):
-    async def command(line):
-        print(line, file=old.stdin, flush=True)
-        return json.loads(
-            await trio.to_thread.run_sync(old.stdout.readline, abandon_on_cancel=True)
-        )
-
-    async def work(_):
-        yield b"item"
-
-    async def main(address):
-        with trio.fail_after(PATIENCE):
-            async with (
-                await open_socket_transport("127.0.0.1", 0) as transport,
-                open_cluster(Config(name="new"), transport) as new,
-            ):
-                new.answers("work")(work)
-                new.update_tags({"role": "new"})
-                await new.join([address])
-                for block in (
-                    new.stream("old", "work", b"3"),
-                    new.stream_any("role=old", "work", b"3", wait=True),
-                ):
-                    async with block as items:
-                        with pytest.raises(QuestionRefusedError, match="old has no streaming"):
-                            await anext(items)
-                assert await new.ask("old", "work", b"3") == b"old"
-                for _ in range(2):  # one of its call numbers has the bit of a stream
-                    assert "call it with stream()" in await command("ask new")
-
-    code = unpack("0.6", tmp_path)
-    with subprocess.Popen(
-        [sys.executable, ROOT / "tests/compatibility/calling.py", "old"],
-        env=os.environ | importing_from(code),
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        text=True,
-    ) as old:
-        try:
-            trio.run(main, json.loads(old.stdout.readline()))
-        finally:
-            old.kill()
