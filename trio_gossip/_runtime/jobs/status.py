@@ -192,7 +192,7 @@ def _last_start(record: JobRecord) -> Start:
 def _schedule_in_words(record: JobRecord, own: Schedule | None) -> tuple[str | None, str | None]:
     """Return the runner's schedule in words and its time zone, as far as they are known."""
     text = record.mark.text
-    # A runner of an older release does not pass its text on. The local call may have the same.
+    # A record lacks a long text, and a stored one may lack any. The local call may have the same.
     if own is not None and record.mark.schedule in (0, own.id):
         text = own.text
     return describe_schedule(text) if text else (None, None)
@@ -205,6 +205,6 @@ def _unsuccessful_seconds(
     if result.outcome in (RunOutcome.NONE, RunOutcome.SUCCEEDED):
         return 0.0
     since = result.since
-    if not since and has_next_period:  # a release without details does not record that time
+    if not since and has_next_period:  # a stored record in the short form lacks that time
         since = record.last_success.at
     return max(0.0, now - since / 1e6) if since else 0.0

@@ -249,7 +249,7 @@ class DrainWrites:
         if not await hand_writes_to(self._driver, name, pauses=()):
             return None
         if status.phase is CatchUpPhase.UNKNOWN:
-            return status  # an older build would not tell any more than before
+            return status  # a second request would not tell any more
         return await self._ask(name)  # it may have begun to drain meanwhile
 
     async def _ask(self, name: str) -> PeerStatus | None:

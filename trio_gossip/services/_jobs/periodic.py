@@ -203,7 +203,7 @@ class PeriodicDuty(Duty):
         counted = before.counted
         if step.action is Action.START:  # no earlier period is owed
             counted = max(counted, step.period)
-        elif old.stage is PeriodStage.FOREIGN:  # a release without records counts nothing itself
+        elif old.stage is PeriodStage.FOREIGN:  # its runner has not counted that period
             counted = max(counted, old.period)
         return before._replace(mark=mark, counted=counted)
 

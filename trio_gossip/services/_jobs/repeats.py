@@ -19,7 +19,6 @@ There is no proof in these cases, so nothing is reported:
   a once-only job nor two runs of one period. A paused runner with ``majority_of`` or ``quorum``
   usually ends its run as soon as it resumes.
 * Two runs have the same serial and the same times, which needs the exact clocks of the test kit.
-* The copies first meet on a member of a release without this module, which merges them.
 """
 
 from __future__ import annotations

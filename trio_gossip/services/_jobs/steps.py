@@ -85,7 +85,7 @@ def next_step(
     if spec.again and mark.is_unfinished:
         action = Action.REPEAT if _may_repeat(mark, spec, now) else Action.SKIP
         return ScheduleStep(action, mark.period)
-    # 0 is an unknown schedule, as from a release without records, and so is no sign of a change.
+    # 0 is an unknown schedule, which a stored record can have, and so is no sign of a change.
     if mark.schedule not in (0, schedule.id):
         # The schedule has changed. Nothing was owed before the old schedule was due.
         return ScheduleStep(Action.START, max(position, min(now, mark.due - 1)))
@@ -136,7 +136,7 @@ def _step_for_due_periods(
 def _step_for_last_period(record: JobRecord) -> ScheduleStep | None:
     """Return the step that reports the last period as missed, or None if it needs no report."""
     mark = record.mark
-    # A release without records never says how its run has ended, so its period needs no report.
+    # Nobody knows how the run of a foreign period has ended, so it is not reported as missed.
     is_counted = mark.stage is PeriodStage.FOREIGN or record.counted >= mark.period
     if mark.is_unfinished or not is_counted:
         return ScheduleStep(Action.SKIP, mark.period)

@@ -1,7 +1,7 @@
 """A member's status: eight bytes that tell a peer whether it can rely on that member's state.
 
 The status ends each table in a push/pull, is the response to a status request, and is sent in a
-datagram. Older builds report at most their empty scopes.
+datagram.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class CatchUpPhase(IntEnum):
     """How far a member is with fetching the state. The values are used on the wire."""
 
     UNKNOWN = 0
-    """The member runs an older build."""
+    """It has sent no status, as a bare engine does, or one with a phase that is not listed here."""
     SETTLED = 1
     """It knows of no state that it lacks."""
     JOINING = 2
