@@ -47,7 +47,7 @@ def _with_entries(world, source, chunk):
     head = world.boards["me"].tables.peers[source].replica.head + 1
     fence = TOKEN_MAX if len(chunk) % 3 else 255
     records = {name: _record(row) for name, row in entries if row.token & 0x10}
-    changes = {"rows": entries, "records": records, "keeps_records": bool(records)}
+    changes = {"rows": entries, "records": records}
     return encode(attrs.evolve(message, base=0, upto=head, head=head, fence=fence, **changes))
 
 

@@ -9,7 +9,6 @@ import trio
 
 from tests.runtime.state_holds import counter, fill
 from tests.slow_lines import slow_lines
-from trio_gossip.codec._services import RELEASE_0_11_CAPABILITY, RELEASE_BITS
 from trio_gossip.engine._streams.requests import _StateResponder
 from trio_gossip.services._state import reconcile
 from trio_gossip_transports import Keyring
@@ -177,20 +176,14 @@ async def test_a_foreign_store_names_only_its_own_keys_if_a_lone_member_joins_it
     assert "its shared keys ('foreign/0')" in caplog.text
 
 
-@pytest.mark.parametrize(("is_older", "chunks"), [(False, 1), (True, 2)])
-async def test_small_values_fill_a_chunk_unless_the_newcomer_is_older(
-    gossip_network, monkeypatch, is_older, chunks
-):
-    if is_older:
-        older_bits = RELEASE_BITS & ~RELEASE_0_11_CAPABILITY
-        monkeypatch.setattr("trio_gossip._runtime.driver.RELEASE_BITS", older_bits)
+async def test_small_values_fill_a_chunk(gossip_network, monkeypatch):
     async with gossip_network.cluster("a") as a:
         fill(a, 700, 10)
         encode_chunk = Mock(wraps=reconcile.encode_chunk)
         monkeypatch.setattr(reconcile, "encode_chunk", encode_chunk)
         async with gossip_network.cluster("new", join="a") as new:
             await new.wait_ready()
-            assert encode_chunk.call_count == chunks
+            assert encode_chunk.call_count == 1
 
 
 async def write_disk(network, name, keys):

@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from tests.runtime.state_holds import as_older_build, counter, fill
+from tests.runtime.state_holds import counter, fill
 from tests.runtime.stopping import stop
 from trio_gossip import Address, Member, MemberState
 from trio_gossip._runtime.state.drain import choose_heirs
@@ -79,7 +79,7 @@ async def test_a_handover_continues_after_the_rate_limit_has_interrupted_it(
 
 
 @pytest.mark.long
-async def test_a_refusal_at_the_rate_limit_is_not_taken_for_an_older_build(gossip_network):
+async def test_a_refusal_at_the_rate_limit_gives_no_status(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         driver = a._driver
         b._driver.state._rate_limiter.charge("a", gossip_network.now, records=10**9)
@@ -93,17 +93,6 @@ async def test_members_that_agree_only_exchange_their_status(gossip_network, cap
         await trio.sleep(1)
         await a.leave()
         assert (counter(a, "state_status_asked"), counter(a, "state_exchanged")) == (1, 0)
-    assert not warnings(caplog)
-
-
-@pytest.mark.long
-async def test_an_older_build_gets_the_keys(gossip_network, monkeypatch, caplog):
-    async with gossip_network.clusters("a", "b") as (a, b):
-        as_older_build(b, monkeypatch)
-        gossip_network.lossy(1.0)
-        fill(a, 3)
-        await a.leave()
-        assert len(b.shared.items()) == 3
     assert not warnings(caplog)
 
 

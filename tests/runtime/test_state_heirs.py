@@ -189,7 +189,7 @@ async def test_a_peer_that_began_to_drain_during_the_handover_does_not_count_as_
     assert len(warnings(caplog)) == 1
 
 
-async def test_an_older_build_is_not_sent_a_second_request_that_it_refuses(caplog):
+async def test_a_peer_with_an_unknown_status_is_not_asked_again(caplog):
     leaver = Leaver(PeerStatus())
     await leaver.writes.flush()
     assert len(leaver.asked) == len(leaver.heirs) == 1

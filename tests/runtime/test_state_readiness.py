@@ -5,7 +5,7 @@ from contextlib import AsyncExitStack, suppress
 import pytest
 import trio
 
-from tests.runtime.state_holds import as_older_build, counter, fill, watch_holds
+from tests.runtime.state_holds import counter, fill, watch_holds
 from tests.tiers import first_quick
 from trio_gossip import JoinError
 from trio_gossip.services._state import catch_up, service
@@ -71,13 +71,10 @@ async def test_a_member_that_others_find_starts_no_job_before_it_has_their_state
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("is_older_build", [False, True])
 async def test_new_members_that_formed_a_cluster_of_their_own_all_wait_when_it_is_found(
-    gossip_network, monkeypatch, is_older_build
+    gossip_network,
 ):
     async with gossip_network.clusters("old") as (old,):
-        if is_older_build:
-            as_older_build(old, monkeypatch)
         fill(old, 20)
         await trio.sleep(10)
         async with (
@@ -299,7 +296,7 @@ async def test_a_crowd_that_joins_one_seed_without_state_makes_no_request(gossip
 # -- the status ------------------------------------------------------------------------------------
 
 
-def test_a_status_keeps_the_empty_scopes_in_the_bits_that_older_builds_read():
+def test_a_status_has_fixed_bits_on_the_wire():
     status = PeerStatus(
         frozenset({service.Scope.SHARED}), catch_up.CatchUpPhase.BEHIND, True, False, 2.5, 7
     )

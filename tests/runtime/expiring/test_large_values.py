@@ -1,21 +1,13 @@
-"""Expiring values of up to 1 MiB, in bursts and beside members that do not accept them."""
+"""Expiring values of up to 1 MiB, alone and in bursts."""
 
 import pytest
 import trio
 
 from trio_gossip import LocalProtocolError, SharedValue
-from trio_gossip._runtime.expiring.mesh import Mesh
-from trio_gossip._runtime.rpc.server import RpcServer
 from trio_gossip._runtime.store.table import Backlog
-from trio_gossip.codec._services import (
-    EXPIRING_CAPABILITY,
-    LARGE_VALUES_CAPABILITY,
-    TRACES_CAPABILITY,
-)
 
 LARGEST = bytes(1024 * 1024)
 SMALL = bytes(64 * 1024)
-WARNING = "as missing, or with an older value"
 
 SLOW_LINK = 0.1
 """A latency at which a stream of the kit, with its window of 64 KiB, moves 640 KiB a second."""
@@ -28,17 +20,6 @@ def keys(member):
 def burst(member, count):
     for number in range(count):
         keys(member).set(f"{member.local.name}/{number}", LARGEST)
-
-
-@pytest.fixture
-def become_older(monkeypatch):
-    """Return a function after which new members announce the capabilities of version 0.7."""
-
-    def become():
-        monkeypatch.setattr(Mesh, "capabilities", EXPIRING_CAPABILITY)
-        monkeypatch.setattr(RpcServer, "capabilities", TRACES_CAPABILITY)
-
-    return become
 
 
 @pytest.mark.long
@@ -60,50 +41,6 @@ async def test_the_largest_value_reaches_a_peer_a_newcomer_and_the_store(gossip_
             await c.leave()
     async with gossip_network.cluster("c", store="file") as c:
         assert (keys(c).get("k" * 256), keys(c).get(typed)) == (LARGEST, text)
-
-
-@pytest.mark.long
-async def test_a_large_write_raises_only_while_an_older_member_is_active(
-    gossip_network, become_older, caplog
-):
-    async with gossip_network.cluster("a") as a:
-        become_older()
-        async with gossip_network.cluster("old", join=a) as old:
-            with pytest.raises(LocalProtocolError, match=r"0\.8 or later: 'old'"):
-                keys(a).set("k", SMALL + b"x")
-            assert keys(a).get("k") is None
-            keys(a).set("k", SMALL)
-            await keys(a).flush()
-            await old.leave()
-            keys(a).set("k", LARGEST)
-    assert WARNING not in caplog.text
-
-
-async def test_a_capability_that_arrives_late_allows_large_writes(gossip_network, become_older):
-    async with gossip_network.cluster("a") as a:
-        become_older()
-        async with gossip_network.cluster("b", join=a) as b:
-            b._driver.turn(b._driver.engine.add_capability, LARGE_VALUES_CAPABILITY)
-            await trio.sleep(1)
-            keys(a).set("k", LARGEST)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("fate", ["kept", "replaced", "dropped"])
-async def test_an_older_member_that_joins_later_gets_a_warning_while_a_large_value_is_held(
-    gossip_network, become_older, caplog, fate
-):
-    async with gossip_network.cluster("a") as a:
-        short = a.expiring("short", ttl=10)
-        short.set("k", LARGEST)
-        if fate == "replaced":
-            short.set("k", SMALL)
-        elif fate == "dropped":
-            await trio.sleep(11 + a.config.state_clock_skew)
-        become_older()
-        async with gossip_network.cluster("old", join=a):
-            await trio.sleep(1)
-            assert (f"{WARNING}: 'old'" in caplog.text) == (fate == "kept")
 
 
 @pytest.mark.parametrize("count", [5, pytest.param(20, marks=pytest.mark.long)])

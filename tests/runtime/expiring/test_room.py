@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import pickle
-
 import pytest
 
-from trio_gossip import Config, LocalProtocolError
+from trio_gossip import LocalProtocolError
 from trio_gossip._bootstrap.resolution import resolve_arguments
 
 TTL = 100
@@ -60,13 +58,6 @@ def test_the_limits_have_variables_and_entries_in_the_file(monkeypatch, tmp_path
     monkeypatch.setenv("TRIO_GOSSIP_EXPIRING_RECORDS_MAX", "500000")
     found = resolve_arguments({"env": True})
     assert (found["expiring_records_max"], found["expiring_bytes_max"]) == (500_000, 10**9)
-
-
-def test_a_pickle_without_the_limits_gets_their_defaults(monkeypatch):
-    config = Config.lan(name="a")
-    state = {name: it for name, it in config.__getstate__().items() if "expiring" not in name}
-    monkeypatch.setattr(Config, "__getstate__", lambda _: state)
-    assert pickle.loads(pickle.dumps(config)) == config
 
 
 @pytest.mark.long

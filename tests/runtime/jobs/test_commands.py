@@ -94,7 +94,7 @@ async def test_a_trigger_that_is_cancelled_while_it_waits_runs_nothing(gossip_ne
     ("trouble", "message"),
     [
         *[("crash", "may or may not have run"), ("timeout", "timed out")],
-        *[("removal", "was interrupted"), ("older", "needs an upgrade"), ("tag", "has no runner")],
+        *[("removal", "was interrupted"), ("refusal", "has no runner"), ("tag", "has no runner")],
     ],
 )
 async def test_a_trigger_reports_what_went_wrong(gossip_network, three, nursery, trouble, message):
@@ -109,7 +109,7 @@ async def test_a_trigger_reports_what_went_wrong(gossip_network, three, nursery,
         elif trouble == "removal":
             report.handles[0].remove()
 
-    if trouble == "older":
+    if trouble == "refusal":
         del three[0]._driver.rpc_server.by_name[TRIGGER]
     nursery.start_soon(interfere)
     with pytest.raises(JobFailedError, match=message):

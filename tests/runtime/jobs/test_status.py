@@ -130,7 +130,7 @@ def test_the_local_schedule_is_shown_unless_the_runner_has_another(runners, word
 @pytest.mark.parametrize(
     ("since", "mark", "seconds"),
     [(90, due_at(120), 10), (0, due_at(120), 20), (0, Mark(), 0)],
-    ids=["recorded", "periodic on an older release", "singleton on an older release"],
+    ids=["recorded", "periodic, short record", "singleton, short record"],
 )
 def test_without_a_recorded_time_a_periodic_job_fails_since_its_last_success(since, mark, seconds):
     result = FAILURE._replace(since=since * SECOND)

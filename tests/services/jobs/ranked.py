@@ -4,7 +4,7 @@ from itertools import count, permutations
 
 import attrs
 
-from tests.services.jobs.boards import VERSIONS, Boards
+from tests.services.jobs.boards import Boards
 from trio_gossip._model.members import VERSIONS_DEFAULT, MemberState
 from trio_gossip._model.tags import pack_tags
 from trio_gossip.services._jobs.job import JobSpec
@@ -35,8 +35,7 @@ RUNNING = CLAIMING | RUNS
 
 WORKER = {"meta": pack_tags({"role": "worker"})}
 SUSPECT = {"state": MemberState.SUSPECT}
-LEGACY = {"versions": VERSIONS_DEFAULT}
-UPGRADED = {"versions": VERSIONS}
+BARE_ENGINE = {"versions": VERSIONS_DEFAULT}
 
 
 class Ranked(Boards):

@@ -8,16 +8,15 @@ import pytest
 from tests.clocks import START
 from tests.services.jobs.boards import Boards
 from tests.services.jobs.ranked import (
+    BARE_ENGINE,
     CLAIMING,
     LEASED,
-    LEGACY,
     NAME,
     OFFERING,
     ONCE,
     PERIODIC,
     PLAIN,
     RUNNING,
-    UPGRADED,
     Ranked,
 )
 from trio_gossip._model.addresses import Address
@@ -153,25 +152,25 @@ def test_a_new_process_ends_the_lease_of_its_namesake_only_at_the_same_address(h
     assert world.running() == runner
 
 
-def test_a_member_without_the_service_keeps_its_singleton_until_it_is_upgraded():
-    world = Ranked("ab")
-    world.change("a", **LEGACY)
-    job = world["b"].offer(PLAIN, world.now - START_SECONDS)
+def test_a_bare_engine_that_ranks_first_does_not_keep_a_singleton_from_starting():
+    world = Ranked("abc")
+    world.change("a", **BARE_ENGINE)
+    job = world["b"].offer(PLAIN, world.now)
     world.exchange(without="a")
-    assert not job.is_running
-    world.change("a", **UPGRADED)
-    world.exchange()
     assert job.is_running
 
 
-def test_a_member_without_the_service_is_not_waited_for():
-    world = Boards("a", "b")
-    world.boards["a"].expect(world.now + 60)
-    world.members["b"] = attrs.evolve(world.members["b"], **LEGACY)
-    world.show("a", "ab")
-    job = world.boards["a"].offer(PLAIN, world.now)
-    world.exchange(without="b")
+def test_a_bare_engine_that_ranks_first_does_not_stop_a_running_singleton():
+    world = Ranked("abc")
+    world.show("b", "bc")
+    world.show("c", "bc")
+    job = world["b"].offer(PLAIN, world.now)
+    world.exchange(without="a")
+    world.change("a", **BARE_ENGINE)
+    world.show("b", "abc")
+    world.exchange(without="a")
     assert job.is_running
+    assert not job.is_stopping
 
 
 @pytest.mark.parametrize(

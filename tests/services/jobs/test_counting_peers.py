@@ -4,7 +4,7 @@ import math
 
 import pytest
 
-from tests.services.jobs.ranked import LEASED, LEGACY, NEWS, ONCE, PERIODIC, SUSPECT, Ranked
+from tests.services.jobs.ranked import BARE_ENGINE, LEASED, NEWS, ONCE, PERIODIC, SUSPECT, Ranked
 from trio_gossip.services._jobs.peer_counts import SILENT_SECONDS
 
 
@@ -31,16 +31,13 @@ def test_an_isolated_member_counts_no_vote_but_its_own():
     assert world["a"].peer_counts.alive(LEASED) == 1
 
 
-@pytest.mark.parametrize(
-    ("changes", "start"),
-    [(LEGACY, math.inf), (LEGACY | SUSPECT, -math.inf), ({}, -math.inf)],
-    ids=["legacy", "legacy suspect", "current"],
-)
-def test_only_a_legacy_peer_that_is_alive_votes_without_responding(changes, start):
+@pytest.mark.parametrize(("changes", "votes"), [(BARE_ENGINE, 1), ({}, 2)], ids=["bare", "member"])
+def test_a_bare_engine_has_no_vote_and_a_member_votes_only_by_responding(changes, votes):
     world = Ranked("ab")
     world.change("b", **changes)
     job = world["a"].offer(LEASED, world.now)
-    assert world["a"].peer_counts.lease_start(job, world["a"].tables.head + 1) == start
+    assert world["a"].peer_counts.alive(LEASED) == votes
+    assert world["a"].peer_counts.lease_start(job, world["a"].tables.head + 1) == -math.inf
 
 
 def test_a_suspect_holds_up_a_record_only_until_it_has_been_silent_for_a_while():

@@ -39,12 +39,12 @@ def test_a_period_that_two_members_have_begun_stays_unfinished_if_one_backs_out(
     assert mark.is_unfinished
 
 
-def test_a_period_that_a_release_without_records_has_run_too_is_not_repeated():
+def test_a_period_that_has_had_a_foreign_run_too_is_not_repeated():
     mark = merged_mark(Mark(10, 4, PeriodStage.FOREIGN, 4), Mark(10, 5, PeriodStage.BEGUN, 5))
     assert not mark.is_unfinished
 
 
-def test_the_echo_of_a_release_without_records_does_not_end_a_period():
+def test_a_foreign_copy_of_the_same_attempt_does_not_end_a_period():
     mark = merged_mark(Mark(10, 5, PeriodStage.FOREIGN, 5), Mark(10, 5, PeriodStage.BEGUN, 5))
     assert mark.is_unfinished
 

@@ -3,31 +3,25 @@
 import pytest
 
 from tests.services.jobs.model.builds import Build
-from tests.services.jobs.model.current import PREVIOUS, CurrentProgram, PreviousProgram
 from tests.services.jobs.model.history import History
-from tests.services.jobs.model.released import RELEASED, ReleasedProgram
+from trio_gossip.services._jobs.tables import PeerOutbox, Tables
 
 pytestmark = pytest.mark.long
 
 
 @pytest.fixture(scope="module")
-def released(tmp_path_factory):
-    return Build.of_version(ReleasedProgram, RELEASED, tmp_path_factory.mktemp("released"))
-
-
-@pytest.fixture(scope="module")
 def previous(tmp_path_factory):
-    return Build.of_version(PreviousProgram, PREVIOUS, tmp_path_factory.mktemp("previous"))
+    return Build.previous(tmp_path_factory.mktemp("previous"))
 
 
 @pytest.mark.history(16)
-def test_every_promise_and_its_opposite_holds(gossip_seed, released, previous):
-    history = History(gossip_seed, Build(CurrentProgram), released, previous)
+def test_every_promise_and_its_opposite_holds(gossip_seed, previous):
+    history = History(gossip_seed, Build(), previous)
     assert dict(history.play().faults) == {}, history.steps
 
 
 def test_a_run_that_a_pause_has_delayed_keeps_its_old_token():
-    history = History(1798884250486, Build(CurrentProgram), None)
+    history = History(1798884250486, Build())
     assert dict(history.play().faults) == {}
     tokens = [run.token for run in history.ledger.runs[history.works[2]]]
     assert tokens != sorted(tokens)
@@ -35,7 +29,7 @@ def test_a_run_that_a_pause_has_delayed_keeps_its_old_token():
 
 def test_members_that_start_together_use_no_relay_on_a_healthy_network():
     """A runner that seems to need relays would give up its jobs."""
-    histories = [History(seed, Build(CurrentProgram), None) for seed in range(0, 40, 4)]
+    histories = [History(seed, Build()) for seed in range(0, 40, 4)]
     peers = []
     for world in [each.world for each in histories if not each.world.loss]:
         world.run_for(25)
@@ -47,7 +41,7 @@ def test_members_that_start_together_use_no_relay_on_a_healthy_network():
 
 @pytest.mark.parametrize(("seed", "seconds"), [(0, 5), (4, 20), (8, 100)])
 def test_a_job_leaves_a_member_that_needs_relays_once_and_returns_afterwards(seed, seconds):
-    history = History(seed, Build(CurrentProgram), None)
+    history = History(seed, Build())
     history.world.loss, work = 0.0, history.works[0]
     history.world.run_for(25)
     history.detour(owner := history.runner(work), seconds)
@@ -57,6 +51,11 @@ def test_a_job_leaves_a_member_that_needs_relays_once_and_returns_afterwards(see
     assert [run.process.name == owner for run in history.ledger.runs[work]] == [True, False, True]
 
 
-def test_the_model_finds_the_faults_of_the_last_release(released):
-    found = {kind for seed in range(3) for kind in History(seed, released, released).play().faults}
-    assert found >= {"two runners", "period lost silently", "once-only job ran again"}
+def test_the_model_notices_members_that_send_no_records(monkeypatch):
+    monkeypatch.setattr(PeerOutbox, "queue", lambda self, name, version: None)
+    assert "once-only job ran again" in History(1, Build()).play(steps=3).faults
+
+
+def test_the_model_notices_members_that_ignore_each_others_entries(monkeypatch):
+    monkeypatch.setattr(Tables, "_set", lambda self, peer, name, row: None)
+    assert "two runners" in History(1, Build()).play(steps=0).faults

@@ -23,7 +23,6 @@ from trio_gossip.services._jobs.record import (
     RunOutcome,
     Start,
     merge,
-    without_details,
 )
 from trio_gossip.services._jobs.record_codec import decode_record_untrusted, encode_record
 from trio_gossip.services._jobs.wire import JOB_BYTES_MAX, parse_untrusted
@@ -72,14 +71,14 @@ def test_copies_merge_to_the_same_record_in_any_order_and_survive_encoding(copie
     assert decode_record_untrusted(encode_record(merged)) == merged
 
 
-def test_the_largest_record_fits_where_a_release_without_records_expects_a_name():
+def test_the_largest_record_reaches_a_peer_in_several_entries():
     failure = Failure.of(type("É\x1b" * 100, (Exception,), {})("two\n lines\0" + "é" * 999))
     assert (failure.error + failure.message).isprintable()
     assert failure.message.startswith("two lines?é")
     assert [len(each.encode()) for each in failure] == [ERROR_BYTES_MAX, TEXT_BYTES_MAX]
     result = Result(1, error=failure.error, since=1, message=failure.message)
     record = JobRecord(result=result, mark=Mark(1, 1, text="x" * TEXT_BYTES_MAX), given_up=1)
-    assert len(encode_record(without_details(record))) <= JOB_BYTES_MAX
+    assert len(encode_record(record)) > JOB_BYTES_MAX
     world = Boards("a", "b")
     world.boards["a"].tables.publish(b"job", record)
     world.exchange()

@@ -70,15 +70,6 @@ def test_catch_up_decides_what_runs_after_no_member_offered_the_job(catch_up, la
     assert periods(world.work(140)) == [140]
 
 
-def test_a_late_period_does_not_replace_a_later_one_on_a_release_without_records():
-    """Such a release keeps the period with the highest serial, which is the time of its run."""
-    world = scheduled(spec := periodic(catch_up=25), "ab")
-    ((runner, job),) = world.runners(spec.key)
-    assert world.work(125, outcome=None) == [(runner, 110)]
-    shown = world.boards[runner].tables._outgoing(job.name).period
-    assert max(shown) <= 110 * 10**6
-
-
 def test_a_long_backlog_is_not_made_up():
     world = scheduled(periodic(catch_up=1e12))
     end = 100 + 10 * (CATCH_UP_MAX + 1)

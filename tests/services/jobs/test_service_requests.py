@@ -6,9 +6,9 @@ import attrs
 import pytest
 
 from tests.services.jobs.ranked import (
+    BARE_ENGINE,
     CLAIMING,
     LEASED,
-    LEGACY,
     NAME,
     NEWS,
     OFFERING,
@@ -192,7 +192,7 @@ def test_a_response_that_acknowledges_nothing_does_not_cause_a_storm_of_requests
         pytest.param({}, {"source": "stranger"}, id="from an unknown member"),
         pytest.param({}, {"target": "c"}, id="for another member"),
         pytest.param({"life": 1}, {"life": 2}, id="from another process"),
-        pytest.param(LEGACY, {}, id="from a member that announces no jobs service"),
+        pytest.param(BARE_ENGINE, {}, id="from a member that announces no jobs service"),
     ],
 )
 def test_a_request_that_is_not_from_a_peer_to_this_member_is_refused(sender, changes):

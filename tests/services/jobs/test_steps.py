@@ -18,7 +18,7 @@ def step_after(stage, *, now, offered_at=None, counted=100, crashes=0, **options
     return step and (step.action, step.period // SECOND)
 
 
-def test_the_period_of_a_release_without_records_needs_no_report():
+def test_a_foreign_period_needs_no_report():
     assert step_after(PeriodStage.FOREIGN, now=115) is None
 
 

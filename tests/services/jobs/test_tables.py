@@ -5,8 +5,8 @@ import pytest
 
 from tests.services.jobs.boards import Boards
 from tests.services.jobs.ranked import (
+    BARE_ENGINE,
     CLAIMING,
-    LEGACY,
     NAME,
     NEWS,
     OFFERING,
@@ -208,7 +208,7 @@ def test_a_leaving_member_bequeaths_to_the_peers_that_a_rolling_deploy_replaces_
     for name in "zyxw":
         world.add(name)
         world.show_all(world.boards)
-    world.change("w", **LEGACY)
+    world.change("w", **BARE_ENGINE)
     world["a"].tables.learn(NAME, NEWS)
     world["a"].set_readiness(is_open=False)
     for name in "bczyx":

@@ -4,11 +4,7 @@ import attrs
 
 from tests.services.hosts import Host, Hosts
 from tests.services.state.world import START_MS
-from trio_gossip.codec._services import (
-    FEATURES_SHIFT,
-    LINEAGE_CAPABILITY,
-    LONG_DELETIONS_CAPABILITY,
-)
+from trio_gossip.codec._services import FEATURES_SHIFT, LINEAGE_CAPABILITY
 from trio_gossip.services._state.commands import StateWrite
 from trio_gossip.services._state.records import COUNTER_BITS, Record, Scope, StateLimits
 from trio_gossip.services._state.service import State
@@ -17,7 +13,7 @@ from trio_gossip.services._state.wire import encode_update
 OWN_LIFE = 1000
 """The start time of the member under test. Its peers start later, unless a test says otherwise."""
 
-_FEATURES = (LINEAGE_CAPABILITY | LONG_DELETIONS_CAPABILITY) >> FEATURES_SHIFT
+_FEATURES = LINEAGE_CAPABILITY >> FEATURES_SHIFT
 
 
 def record(key, value=b"v", *, ms=-1000, writer="b"):
@@ -29,13 +25,13 @@ class ScriptedHost(Host):
     """The host of a member named "me".
 
     Attributes:
-        older_builds: The peers that have no capabilities.
+        bare_engines: The peers that have no capabilities.
     """
 
     def __init__(self, *peers):
         self.world = Hosts()
         super().__init__(self.world, "me")
-        self.older_builds = set()
+        self.bare_engines = set()
         self.add("me", life=OWN_LIFE)
         for peer in peers:
             self.add(peer)
@@ -51,7 +47,7 @@ class ScriptedHost(Host):
 
     def members(self):
         return tuple(
-            attrs.evolve(each, features=0 if each.name in self.older_builds else _FEATURES)
+            attrs.evolve(each, features=0 if each.name in self.bare_engines else _FEATURES)
             for each in super().members()
         )
 

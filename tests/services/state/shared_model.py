@@ -82,8 +82,7 @@ class SharedModel:
     def _new_life(self, name):
         version = self.versions[name]
         made = version.records
-        known = attrs.fields_dict(made.StateLimits)
-        limits = made.StateLimits(**{k: v for k, v in self.limits.items() if k in known})
+        limits = made.StateLimits(**self.limits)
         gen = made.first_generation(self.wall(name), self.rng)
         how = {"rng": random.Random(gen), "clock": made.HybridClock(60_000), "limits": limits}
         return Life(version, version.store(name, gen, **how))

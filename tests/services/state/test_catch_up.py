@@ -28,8 +28,8 @@ NEWS_OF_OLD_STATE = attrs.evolve(OLD_STATE, phase=CatchUpPhase.BEHIND)
 NEWCOMER = attrs.evolve(EMPTY, phase=CatchUpPhase.JOINING)
 FETCHING = attrs.evolve(DIFFERENT, phase=CatchUpPhase.FETCHING)
 UNREAD = attrs.evolve(FETCHING, is_unread=True)
-OLDER_BUILD = PeerStatus()
-OLDER_BUILD_WITHOUT_SHARED_KEYS = PeerStatus(frozenset([Scope.SHARED]))
+UNKNOWN = PeerStatus()
+UNKNOWN_WITHOUT_SHARED_KEYS = PeerStatus(frozenset([Scope.SHARED]))
 
 POLL = 0.1
 """Seconds within which a member that has just fallen behind asks a peer."""
@@ -474,12 +474,12 @@ def test_a_peer_that_is_behind_itself_neither_ends_the_wait_nor_is_fetched_from(
 @pytest.mark.parametrize(
     ("waiting", "status", "sources"),
     [
-        (wanting_old_state, OLDER_BUILD, {"b"}),
-        (wanting_old_state, OLDER_BUILD_WITHOUT_SHARED_KEYS, set()),
-        (doubting, OLDER_BUILD_WITHOUT_SHARED_KEYS, {"b"}),
+        (wanting_old_state, UNKNOWN, {"b"}),
+        (wanting_old_state, UNKNOWN_WITHOUT_SHARED_KEYS, set()),
+        (doubting, UNKNOWN_WITHOUT_SHARED_KEYS, {"b"}),
     ],
 )
-def test_an_older_build_is_fetched_from_unless_it_cannot_have_the_state(waiting, status, sources):
+def test_a_peer_of_unknown_phase_is_fetched_from_unless_it_lacks_the_keys(waiting, status, sources):
     member = waiting("a", "b")
     member.catch_up.on_seed_responded("b", status)
     assert member.sources == sources

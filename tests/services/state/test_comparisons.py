@@ -1,4 +1,4 @@
-"""How a comparison begins, and what it sends to a peer that changes or runs an older build."""
+"""How a comparison begins, and what it sends to a peer that changes."""
 
 import attrs
 import pytest
@@ -80,26 +80,20 @@ def with_a_value_and_an_old_tombstone():
     return keys
 
 
-BUILDS = pytest.mark.parametrize(
-    ("is_exact", "names"), [(True, {"value", "deleted"}), (False, {"value"})]
-)
-
-
-@BUILDS
-def test_an_old_tombstone_is_not_sent_to_a_peer_that_infers_deletions(is_exact, names):
+def test_an_old_tombstone_is_sent_to_a_peer_that_lacks_it():
     comparison = Comparison(with_a_value_and_an_old_tombstone(), is_new=False)
     response, _ = answer_untrusted(made("b"), comparison.request, now_ms=LATER)
-    sheet = attrs.evolve(parse_sheet_untrusted(response), is_exact=is_exact)
-    comparison.handle_response(encode_sheet(sheet), now_ms=LATER)
-    assert {each.key for each in parse_sheet_untrusted(comparison.request).records} == names
+    comparison.handle_response(response, now_ms=LATER)
+    sent = parse_sheet_untrusted(comparison.request).records
+    assert {each.key for each in sent} == {"value", "deleted"}
 
 
-@BUILDS
-def test_an_old_tombstone_is_not_listed_for_a_peer_that_infers_deletions(is_exact, names):
+def test_an_old_tombstone_is_listed_for_a_peer_that_lacks_it():
     keys = with_a_value_and_an_old_tombstone()
-    request = encode_sheet(Sheet(Scope.SHARED, sums=(0,), is_exact=is_exact))
+    request = encode_sheet(Sheet(Scope.SHARED, sums=(0,)))
     response, _ = answer_untrusted(keys, request, now_ms=LATER)
-    assert {keys.terms[term].key for term in parse_sheet_untrusted(response).terms} == names
+    listed = parse_sheet_untrusted(response).terms
+    assert {keys.terms[term].key for term in listed} == {"value", "deleted"}
 
 
 def test_a_member_with_too_few_buckets_for_the_peers_records_still_gets_them_all(monkeypatch):
@@ -116,7 +110,7 @@ def test_a_chunk_has_as_many_records_as_fit_but_at_least_one_in_arrival_order(ch
     assert [each.key for each in chunk.records] == names
 
 
-def test_a_failed_handover_is_not_repeated_as_a_request_for_all_records():
+def test_a_failed_request_ends_a_handover():
     member = ScriptedMember("b")
     results = []
     member.plane.hand_over("b", results.append)
@@ -143,7 +137,7 @@ def test_the_peers_own_tombstones_do_not_make_the_values_that_follow_them_suspec
     terms = tuple(map(member.state.shared.term, (*tombstones, value)))
     member.plane.reconcile("b", ignore_result)
     for fields in ({"terms": terms}, {"records": tombstones}, {"records": (value,)}):
-        member.respond("b", encode_sheet(Sheet(Scope.SHARED, is_exact=True, **fields)))
+        member.respond("b", encode_sheet(Sheet(Scope.SHARED, **fields)))
     assert not member.plane.is_busy
     assert member.state.shared.horizon > value.stamp
     assert member.counters["state_returned"] == 0

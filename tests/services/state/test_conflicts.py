@@ -125,7 +125,6 @@ def test_in_a_large_cluster_the_losers_writer_always_sends_it_and_others_seldom(
 @pytest.mark.parametrize("seconds", [0, 60], ids=["tombstone", "tombstone dropped"])
 def test_a_replaced_value_is_not_sent_after_its_key_was_deleted(seconds):
     member = after_losing_to_a_new_peer(deletions=0, tombstone_ms=10_000)
-    member.state.shared.remembers_long = False
     member.hear(record("key", None, ms=2000))
     member.wall_ms += 1000 * seconds
     assert forwarded(member) == []

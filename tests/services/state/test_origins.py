@@ -39,7 +39,7 @@ def with_file(*peers, origin=OURS, records=(KEY,), horizon=0, seconds=60, **limi
 
 def respond(member, lineage, **fields):
     """Respond to a request of a comparison as peer b. By default, no record differs."""
-    sheet = Sheet(Scope.SHARED, is_exact=True, **fields)
+    sheet = Sheet(Scope.SHARED, **fields)
     member.respond("b", encode_lineage(lineage) + encode_sheet(sheet))
 
 
@@ -62,7 +62,7 @@ def begin_transfer(member, lineage, wanted):
     [
         pytest.param(OURS, [KEY], 1, id="with data"),
         pytest.param(OURS, [], 0, id="empty"),
-        pytest.param(None, [KEY], 0, id="of an older build"),
+        pytest.param(None, [KEY], 0, id="without a lineage"),
         pytest.param(Origin(False, START_MS, 0, True), [KEY], 0, id="just upgraded"),
         pytest.param(Origin(False, START_MS - UPGRADE_MS, 0, True), [KEY], 1, id="upgraded"),
     ],
@@ -210,12 +210,12 @@ def test_a_join_with_equal_records_exchanges_lineages_only_if_there_is_a_store(
     assert member.asked == asked
 
 
-@pytest.mark.parametrize(("older_builds", "comparing"), [({"b"}, set()), (set(), {"b"})])
-def test_a_lineage_is_not_sent_alone_to_an_older_build_or_beside_a_comparison(
-    older_builds, comparing
+@pytest.mark.parametrize(("bare_engines", "comparing"), [({"b"}, set()), (set(), {"b"})])
+def test_a_lineage_is_not_sent_alone_to_a_bare_engine_or_beside_a_comparison(
+    bare_engines, comparing
 ):
     member = with_file()
-    member.older_builds = older_builds
+    member.bare_engines = bare_engines
     member.meet("b")
     member.state.lineage.introduce("b", comparing.__contains__)
     assert not member.asked
@@ -235,7 +235,7 @@ def test_a_member_that_has_lacked_room_does_not_take_missing_keys_for_deleted():
     member.hear(record("large", bytes(100)))
     member.hear(record("small"))
     assert member.counters["state_returned"] == 0
-    assert member.state.lineage.describe("b").horizon == 0
+    assert member.state.lineage.describe().horizon == 0
 
 
 def test_a_horizon_from_a_wrong_clock_does_not_make_every_key_suspect():

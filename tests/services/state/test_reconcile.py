@@ -14,7 +14,6 @@ from trio_gossip.services._state.wire import (
     DumpRequest,
     encode_chunk,
     encode_dump_request,
-    is_sheet,
 )
 from trio_gossip.services.base import RequestRefusedError
 
@@ -52,7 +51,7 @@ def test_a_dump_fills_its_chunk_up_to_the_limit_of_bytes_or_of_records(value_byt
     for number in range(records_min + 100):
         world.write("a", f"k{number}", bytes(value_bytes))
     keys = world.replica("a")
-    chunk = answer_dump(keys, DumpRequest(keys.scope), CHUNK_BYTES, is_dense=True)
+    chunk = answer_dump(keys, DumpRequest(keys.scope), CHUNK_BYTES)
     assert records_min <= len(chunk.records) <= 2048
     assert len(encode_chunk(chunk)) <= CHUNK_BYTES
 
@@ -71,23 +70,17 @@ def test_a_comparison_ends_when_the_cursor_does_not_advance():
     world = StateWorld()
     ended = world.start_reconcile("b", "a")
     record = Record("a", 5, 1, "k", 5, b"v")
-    world.letters.popleft().answered(encode_chunk(Chunk(Scope.STATE, 0, 1, 0, (record,), False)))
+    world.letters.popleft().answered(encode_chunk(Chunk(Scope.STATE, 1, 0, (record,), False)))
     assert ended
     assert world.settle() == 0
 
 
-def test_a_peer_that_rejects_digests_is_asked_for_a_full_dump(scope):
+def test_a_refused_request_ends_a_comparison(scope):
     world = StateWorld()
-    world.write("a", "k", b"v", scope)
-    world.exchange_all("b", "a", scope)
-    world.write("a", "l", b"v", scope)
     world.start_reconcile("b", "a", scope)
-    request = world.letters.popleft()
-    assert is_sheet(request.payload)
-    request.answered(RemoteProtocolError("malformed state request"))
-    assert world.letters[0].payload == encode_dump_request(DumpRequest(scope))
-    world.settle()
-    assert world.get("b", "l", scope=scope) == b"v"
+    world.letters.popleft().answered(RemoteProtocolError("malformed state request"))
+    assert not world.letters
+    assert world.hosts["b"].counters["state_exchange_failed"] == 1
 
 
 def test_concurrent_comparisons_are_limited_and_stale_ones_are_evicted():

@@ -3,7 +3,6 @@
 import sys
 from types import SimpleNamespace
 
-import attrs
 import pytest
 
 from tests.clocks import START
@@ -18,14 +17,10 @@ from tests.services.state.replicas import (
 )
 from tests.services.state.shared_model import THIS, SharedModel
 from tests.services.state.world import START_MS, StateWorld
-from trio_gossip.services._state.reconcile import answer_untrusted
 from trio_gossip.services._state.records import Outcome, Record, Scope
 from trio_gossip.services._state.shared import CENTURY_MS, SharedStore
 from trio_gossip.services._state.wire import (
-    Sheet,
-    encode_sheet,
     encode_update,
-    parse_sheet_untrusted,
 )
 
 HOUR = 3_600_000
@@ -83,8 +78,15 @@ def test_a_tombstone_from_a_slow_clock_is_not_the_next_to_be_collected():
     compare(slow, a, now_ms=NOW + HOUR)
     slow.clock.last = 0
     deletion = slow.delete("k", now_ms=NOW)
-    a.receive(deletion, now_ms=NOW + 2 * HOUR, is_exact=True)
+    a.receive(deletion, now_ms=NOW + 2 * HOUR)
     assert a.slots.get(("", "k")) == deletion
+
+
+def test_an_old_tombstone_deletes_a_value_that_is_older_still():
+    keys = made("a")
+    keys.set("k", b"v", now_ms=NOW - 1)
+    keys.receive(Record("b", 10, 2, "k", NOW << 16, None), now_ms=LATER)
+    assert shown(keys) == {}
 
 
 def test_key_churn_keeps_only_the_newest_tombstones():
@@ -189,29 +191,3 @@ class InfersDeletions(SharedStore):
 def test_the_model_notices_a_store_that_infers_deletions():
     flawed = SimpleNamespace(**vars(THIS) | {"store": InfersDeletions})
     assert any("lost" in SharedModel(seed, (flawed,), deletions=8).run() for seed in range(10))
-
-
-# -- members with a horizon invent deletions for the values below it -------------------------------
-
-
-def test_an_old_tombstone_is_accepted_only_from_a_peer_that_infers_none():
-    for is_exact, expected in ((False, {"k": b"v"}), (True, {})):
-        a = made("a")
-        a.set("k", b"v", now_ms=NOW - 1)
-        records = (Record("old", 10, 2, "k", NOW << 16, None),)
-        sheet = Sheet(Scope.SHARED, records=records, is_exact=is_exact)
-        response, _ = answer_untrusted(a, encode_sheet(sheet), now_ms=LATER)
-        assert (shown(a), parse_sheet_untrusted(response).is_exact) == (expected, is_exact)
-
-
-def test_a_tombstone_copied_from_another_key_is_undone():
-    a, b = made("a"), made("b")
-    a.set("config", b"v", now_ms=NOW)
-    deliver_updates(a, b)
-    horizon = attrs.evolve(set_and_delete(a, "k"), key="config")
-    a.drain_updates()
-    for keys in (a, b):
-        keys.receive(horizon, now_ms=NOW)
-    assert shown(b) == {}, "b cannot tell that the tombstone is a copy"
-    deliver_updates(a, b)
-    assert shown(a) == shown(b) == {"config": b"v"}

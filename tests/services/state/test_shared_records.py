@@ -1,6 +1,5 @@
-"""Shared records that are made up, have expired, or come from a wrong clock."""
+"""Shared records that have expired, or come from a wrong clock."""
 
-import attrs
 import pytest
 
 from tests.services.state.replicas import LATER, NOW, deliver_updates, made, shown
@@ -13,20 +12,9 @@ DELETION = Record("b", 1, 9, "gone", NOW << 16, None)
 DAY_MS = 86_400_000
 
 
-@pytest.mark.parametrize("is_deleted", [False, True])
-def test_a_made_up_tombstone_for_a_key_without_a_value_changes_nothing(is_deleted):
-    keys = made("a")
-    if is_deleted:
-        keys.receive(Record("b", 1, 1, "k", DELETION.stamp - 1, None), now_ms=NOW)
-    keys.receive(DELETION, now_ms=NOW)
-    before = keys.digest
-    keys.receive(attrs.evolve(DELETION, key="k"), now_ms=NOW)
-    assert keys.digest == before
-
-
 @pytest.mark.parametrize(("now_ms", "outcome"), [(NOW, Outcome.STORED), (LATER, Outcome.KNOWN)])
 def test_a_tombstone_is_gossiped_further_unless_it_has_expired(now_ms, outcome):
-    assert made("a").receive(DELETION, now_ms=now_ms, is_exact=True) is outcome
+    assert made("a").receive(DELETION, now_ms=now_ms) is outcome
 
 
 def test_a_duplicate_is_not_reported_as_a_value_that_has_lost():
@@ -57,7 +45,7 @@ def test_a_key_that_a_file_has_from_centuries_ahead_is_kept_and_reaches_the_peer
 
 
 @pytest.mark.parametrize(("ahead_ms", "is_kept"), [(0, True), (DAY_MS, False)])
-def test_a_clock_correction_replaces_only_a_generation_that_peers_reject(ahead_ms, is_kept):
+def test_a_clock_correction_replaces_only_a_future_generation(ahead_ms, is_kept):
     gen = (NOW + ahead_ms) << RANDOM_BITS
     keys = made("a", gen=gen)
     keys.on_clock_corrected(NOW)
@@ -79,6 +67,19 @@ def test_a_writer_is_blamed_for_a_future_timestamp_unless_it_had_to_exceed_one(
     member.hear(record("first", None, ms=DAY_MS, writer="b"))
     member.hear(record("second", value, ms=DAY_MS + 1, writer="c"))
     assert ("stamp of c" in member.remarks) is is_blamed
+
+
+@pytest.mark.parametrize(("days", "kept"), [(9, 4), (11, 2)])
+def test_a_bare_engine_does_not_shorten_the_memory_of_deletions(days, kept):
+    member = ScriptedMember("b", deletions=2)
+    member.bare_engines = {"b"}
+    for key in "klmn":
+        member.write(key, None)
+    for _ in range(days):
+        member.wall_ms += DAY_MS
+        member.world.now += DAY_MS / 1000
+        member.state.handle_timeout()
+    assert len(member.state.shared.slots.deleted) == kept
 
 
 def after_a_forgotten_deletion(ahead_ms):

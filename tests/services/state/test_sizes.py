@@ -28,12 +28,12 @@ from trio_gossip.services._state.wire import (
 )
 
 
-def dumped_keys(keys, chunk_bytes, *, is_dense=False):
+def dumped_keys(keys, chunk_bytes):
     """Return the keys in each chunk of a whole dump, as one text a chunk."""
     chunks = []
     cursor = 0
     for _ in range(10):
-        chunk = answer_dump(keys, DumpRequest(keys.scope, cursor), chunk_bytes, is_dense=is_dense)
+        chunk = answer_dump(keys, DumpRequest(keys.scope, cursor), chunk_bytes)
         chunks.append("".join(each.key for each in chunk.records))
         cursor = chunk.cursor
         if chunk.is_last:
@@ -42,8 +42,8 @@ def dumped_keys(keys, chunk_bytes, *, is_dense=False):
 
 
 def test_a_record_is_charged_for_the_bytes_of_each_part():
-    charged = bytes_of(Record("é", 1, 3, "clé", 1, b"value", (1, 2)))
-    assert charged == len("éclévalue".encode()) + 2 * reconcile.COVER_BYTES + RECORD_OVERHEAD
+    charged = bytes_of(Record("é", 1, 3, "clé", 1, b"value"))
+    assert charged == len("éclévalue".encode()) + RECORD_OVERHEAD
 
 
 def test_a_message_takes_a_record_only_if_its_last_byte_fits():
@@ -58,29 +58,29 @@ def test_a_record_that_exceeds_a_message_is_sent_alone():
     first = record("a")
     for size in around(bytes_of(first)):
         assert first_chunk([first, record("b")], size) == (first,)
+    for size in around(bytes_of(first, ENCODING_OVERHEAD)):
         assert dumped_keys(with_keys("ab"), size) == ["a", "b"]
 
 
 def test_a_full_request_fits_a_frame():
     records = first_chunk([record("a", bytes(CHUNK_BYTES // 64 - RECORD_OVERHEAD - 2))] * 65)
     assert sum(map(bytes_of, records)) == CHUNK_BYTES
-    sheet = Sheet(Scope.SHARED, terms=(1,) * WANTS_MAX, records=records, is_exact=True)
+    sheet = Sheet(Scope.SHARED, terms=(1,) * WANTS_MAX, records=records)
     assert len(encode_sheet(sheet)) <= SERVICE_BYTES_MAX
 
 
-@pytest.mark.parametrize("is_dense", [False, True])
-def test_a_dump_is_cut_before_the_record_that_exceeds_a_chunk(is_dense):
+def test_a_dump_is_cut_before_the_record_that_exceeds_a_chunk():
     keys = with_keys("abcd")
-    two = 2 * bytes_of(record("a"), ENCODING_OVERHEAD if is_dense else RECORD_OVERHEAD)
+    two = 2 * bytes_of(record("a"), ENCODING_OVERHEAD)
     for size in around(two):
         expected = ["ab", "cd"] if size >= two else ["a", "b", "c", "d"]
-        assert dumped_keys(keys, size, is_dense=is_dense) == expected
+        assert dumped_keys(keys, size) == expected
 
 
 def test_a_dump_is_cut_at_the_most_records_of_a_chunk(monkeypatch):
-    monkeypatch.setattr(reconcile, "DENSE_RECORDS_MAX", 3)
+    monkeypatch.setattr(reconcile, "DUMP_RECORDS_MAX", 3)
     for names, expected in (("ab", ["ab"]), ("abc", ["abc"]), ("abcd", ["abc", "d"])):
-        assert dumped_keys(with_keys(names), CHUNK_BYTES, is_dense=True) == expected
+        assert dumped_keys(with_keys(names), CHUNK_BYTES) == expected
 
 
 def test_a_response_omits_the_first_bucket_whose_hashes_do_not_fit(monkeypatch):

@@ -50,7 +50,7 @@ def test_restoring_in_bulk_has_the_same_result_as_receiving(limits):
     for start in range(0, 60, 20):
         restored.restore(records[start : start + 20], now_ms=NOW)
     for record in records:
-        received.receive(record, now_ms=NOW, is_exact=True)
+        received.receive(record, now_ms=NOW)
 
     def contents(keys):
         slots = keys.slots

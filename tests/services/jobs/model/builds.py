@@ -1,4 +1,4 @@
-"""The jobs code of the working tree, or of an old version, loaded side by side in one process."""
+"""The jobs code of the working tree and of the previous release, side by side in one process."""
 
 import importlib
 import sys
@@ -8,24 +8,20 @@ from tests.compatibility.versions import unpack
 
 MODULES = (
     *("_model.addresses", "_model.errors", "_model.members", "_model.tags"),
-    *(f"services._jobs.{name}" for name in ("board", "job", "schedule", "service")),
+    *(f"services._jobs.{name}" for name in ("board", "job", "schedule", "service", "duty")),
+    *(f"services._jobs.{name}" for name in ("periodic", "record", "once", "singleton")),
+    "services._jobs.record_codec",
 )
-WITH_RECORDS = tuple(f"services._jobs.{name}" for name in ("duty", "periodic", "record"))
-OF_WORKING_TREE = tuple(f"services._jobs.{name}" for name in ("once", "singleton", "record_codec"))
 
 
 class Build:
     """The names that the modules of one version define, as attributes."""
 
-    def __init__(self, program, folder=None):
-        self.program = program
+    def __init__(self, folder=None):
         ours = _unload() if folder else {}
         sys.path[:0] = [str(folder)] if folder else []
-        names = MODULES + WITH_RECORDS * program.keeps_records
-        if not folder:
-            names += OF_WORKING_TREE
         try:
-            for name in names:
+            for name in MODULES:
                 module = vars(importlib.import_module(f"trio_gossip.{name}"))
                 vars(self).update({k: v for k, v in module.items() if not k.startswith("__")})
         finally:
@@ -36,8 +32,8 @@ class Build:
         self._member = cache(self._make_member)
 
     @classmethod
-    def of_version(cls, program, version, folder):
-        return cls(program, unpack(version, folder, ("trio_gossip",)))
+    def previous(cls, folder):
+        return cls(unpack(folder, ("trio_gossip",)))
 
     def member(self, process, *, is_suspect):
         return self._member(process.name, process.life, process.tags, is_suspect)

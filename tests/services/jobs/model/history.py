@@ -2,10 +2,9 @@
 that block, triggers and forgotten jobs.
 
 ``python -m tests.services.jobs.model.history [COUNT [FIRST]]`` prints the number of each kind of
-fault. With ``--released``, all members run the last release.
+fault.
 """
 
-import math
 import sys
 import tempfile
 from collections import Counter, defaultdict
@@ -15,10 +14,9 @@ from pathlib import Path
 import attrs
 
 from tests.services.jobs.model.builds import Build
-from tests.services.jobs.model.current import PREVIOUS, CurrentProgram, PreviousProgram
+from tests.services.jobs.model.calls import CallingProgram
 from tests.services.jobs.model.ledger import FAULTS, Ledger, Work
 from tests.services.jobs.model.program import PATIENCE
-from tests.services.jobs.model.released import RELEASED, ReleasedProgram
 from tests.services.jobs.model.world import Process, World
 from trio_gossip.services._jobs.wire import job_name
 
@@ -44,47 +42,36 @@ WORKS = (
 )
 AGENTS, WORKERS = ("a1", "a2"), ("w1", "w2", "w3")
 VOTERS = (*AGENTS, "w1")
-STEPS = ("deploy", "scale", "outage", "crash", "pause", "cut", "split", "wall", "clock")
-NEWER_STEPS = ("hang", "forget")
-"""The steps that a member without records cannot take part in."""
+STEPS = (
+    *("deploy", "scale", "outage", "crash", "pause", "cut"),
+    *("split", "wall", "clock", "hang", "forget"),
+)
 
 
 class History:
-    """Two agents and three workers. In a mixed history, members run the release until a deploy.
+    """Two agents and three workers.
 
-    Such members keep their own faults, but must cause none in the others. In three of eight
-    histories, half of all new processes run the ``previous`` build, which has records.
+    In three of eight histories, half of all new processes run the ``previous`` build.
     """
 
-    def __init__(self, seed, build, released, previous=None):
+    def __init__(self, seed, build, previous=None):
         self.world = world = World(seed)
         self.rng, self.ledger = world.rng, Ledger(world)
-        self.build, self.released = build, released
+        self.build = build
         self.previous = previous if seed % 4 == 1 or seed % 8 == 2 else None
         self.onces, self.steps = [], []
-        self.upgraded_at = math.inf if seed % 4 == 3 else 0.0
-        # Each seed ranks the members differently. The release has no voters.
-        self.works = [
-            attrs.evolve(work, key=f"{work.key}-{seed}")
-            for work in WORKS
-            if not (work.voters and self.is_mixed)
-        ]
+        # Each seed ranks the members differently.
+        self.works = [attrs.evolve(work, key=f"{work.key}-{seed}") for work in WORKS]
         world.disks = defaultdict(dict) if seed % 2 == 0 else None
         world.loss = self.rng.choice([0.0, 0.0, 0.05])
         for name in (*AGENTS, *WORKERS):
             self.start(name)
 
-    @property
-    def is_mixed(self):
-        return self.upgraded_at == math.inf
-
     def play(self, steps=6):
         world, ledger = self.world, self.ledger
         world.run_for(RUNNER_SECONDS)
         for _ in range(steps):
-            has_records = all(e.program.keeps_records for e in world.processes.values())
-            steps_now = STEPS + NEWER_STEPS * (has_records and not self.is_mixed)
-            self.steps.append((round(world.now), step := self.rng.choice(steps_now)))
+            self.steps.append((round(world.now), step := self.rng.choice(STEPS)))
             self.add_once()
             self.add_triggers()
             self.rest(0, PERIOD)
@@ -95,8 +82,8 @@ class History:
         world.run_for(120 if ledger.waiting else RUNNER_SECONDS)
         ledger.check_returned()
         for work in self.works:
-            if work.period_us and self.upgraded_at < end:  # the release reports no missed period
-                ledger.check_periods(work, self.upgraded_at + PERIOD, end)
+            if work.period_us:
+                ledger.check_periods(work, PERIOD, end)
         self.calm()
         return ledger
 
@@ -105,23 +92,20 @@ class History:
         self.world.loss = 0.0
         self.world.run_for(CALM_SECONDS)
         for process in map(self.world.processes.get, WORKERS):
-            if process.program.is_current:
-                self.ledger.check_offers(self.works, process)
+            self.ledger.check_offers(self.works, process)
 
     # -- processes ------------------------------------------------------------------------
 
     def rest(self, least, most):
         self.world.run_for(self.rng.uniform(least, most))
 
-    def start(self, name, *, may_be_old=True):
+    def start(self, name):
         world, others = self.world, [e for e in self.world.processes.values() if not e.is_paused]
-        is_old = self.is_mixed and may_be_old and self.rng.random() < 0.5
-        build = self.released if is_old else self.build
+        build = self.build
         if self.previous and self.rng.random() < 0.5:
             build = self.previous
         process = Process(world, name, build, (("role", "voter"),) if name in VOTERS else ())
-        process.is_old, process.is_mixed = is_old, self.is_mixed
-        program = build.program(process, self.ledger)
+        program = CallingProgram(process, self.ledger)
         program.board.expect(world.now + 5)
         if others:
             process.join(self.rng.choice([e for e in others if e.name not in world.walled]))
@@ -129,8 +113,7 @@ class History:
         if name in WORKERS:
             for work in self.works:
                 program.offer(work)
-            if not is_old:  # a second task of the process offers one of the jobs
-                program.offer(self.works[1])
+            program.offer(self.works[1])  # a second task of the process offers one of the jobs
             for work in self.onces:
                 self.offer_once(work, process)
 
@@ -145,19 +128,18 @@ class History:
         for name in WORKERS:
             process = self.world.processes[name]
             for work in [each for each in self.works if each.period_us]:
-                if process.program.is_current and self.rng.random() < 0.3:
+                if self.rng.random() < 0.3:
                     trigger = partial(process.program.trigger, work)
                     self.world.after(self.rng.uniform(0, 2 * PERIOD), process, trigger)
 
     def offer_once(self, work, process):
-        if not process.is_old and not self.is_mixed:  # the release keeps no records
-            self.ledger.waiting.add((work, process))
-            process.program.offer(work)
+        self.ledger.waiting.add((work, process))
+        process.program.offer(work)
 
     def stop(self, name):
         """End a process gracefully. In half of the cases its endless functions return first."""
         process = self.world.processes[name]
-        if self.rng.random() < 0.5 and not self.is_mixed:  # the release would not take over
+        if self.rng.random() < 0.5:
             process.program.set_stop_flag()
             self.world.run_for(0.01)
         process.program.drain()
@@ -186,14 +168,11 @@ class History:
 
     def deploy(self):
         """Replace every process, one at a time."""
-        is_upgrade = self.rng.random() < 0.4
         for name in self.shuffled():
             self.stop(name)
             self.rest(0, 2)
-            self.start(name, may_be_old=not is_upgrade)
+            self.start(name)
             self.rest(0.05, 2)
-        if is_upgrade:
-            self.upgraded_at = min(self.upgraded_at, self.world.now + PERIOD)
 
     def scale(self):
         """Stop all workers, and replace the agents before the workers return."""
@@ -205,7 +184,7 @@ class History:
             self.rest(0.05, 15)
         for name in self.shuffled(WORKERS):
             self.start(name)
-            self.rest(*((1, 2) if self.is_mixed else (0, 0.01)))  # the release needs that time
+            self.rest(0, 0.01)
 
     def outage(self):
         """Stop all members, if they have a store."""
@@ -230,10 +209,6 @@ class History:
         After a pause or a fault of its links, it can use relays for 40 seconds without need. With
         one peer less, those links can be the majority. The jobs then move, and wait for that peer.
         """
-        if runner.is_old:
-            return False
-        if not runner.program.is_current:  # the previous build moves no job because of relays
-            return True
         peers = runner.program.board.tables.peers.values()
         relayed = sum(peer.link.is_relayed for peer in peers)
         return 2 * relayed <= len(peers) - 1
@@ -291,8 +266,7 @@ class History:
         self.rest(0, 5)
         self.stop(name)
         self.world.run_for(RUNNER_SECONDS)
-        if not self.is_mixed:
-            self.ledger.check_at_rest([work for work in self.works if not work.majority_of])
+        self.ledger.check_at_rest([work for work in self.works if not work.majority_of])
         self._set_links()
         self.start(name)
 
@@ -328,13 +302,12 @@ class History:
         world, members = self.world, list(self.world.processes.values())
         waiting = {work for work, process in self.ledger.waiting if process.is_alive}
         done = [work for work in self.onces if work not in waiting]
-        current = [each for each in members if each.program.is_current]
-        if not (done and current):
+        if not done:
             return
         self.rest(1, 2)
         work, name = self.rng.choice(done), self.rng.choice(members).name
         disk = dict(world.disks[name]) if world.disks else None
-        program = self.rng.choice(current).program
+        program = self.rng.choice(members).program
         program.board.forget(job_name(work.key, ""))
         program.wake()
         self.onces.remove(work)
@@ -346,12 +319,11 @@ class History:
         if disk is not None:
             world.disks[name] = disk
         self.start(name)
-        if not self.previous:  # such a member still takes the job for done
-            self.ledger.forget(work)
-            self.rest(1, 2)
-            self.onces.append(work)
-            for each in WORKERS:
-                self.offer_once(work, world.processes[each])
+        self.ledger.forget(work)
+        self.rest(1, 2)
+        self.onces.append(work)
+        for each in WORKERS:
+            self.offer_once(work, world.processes[each])
 
     def _set_links(self, cuts=(), walled=()):
         self.world.cuts, self.world.walled = set(cuts), set(walled)
@@ -361,12 +333,11 @@ class History:
 def main(arguments):
     count, first = (*(int(each) for each in arguments if each.isdigit()), 0)[:2]
     with tempfile.TemporaryDirectory() as folder:
-        released = Build.of_version(ReleasedProgram, RELEASED, Path(folder, "one"))
-        previous = Build.of_version(PreviousProgram, PREVIOUS, Path(folder, "other"))
-    build = released if "--released" in arguments else Build(CurrentProgram)
+        previous = Build.previous(Path(folder))
+    build = Build()
     faults, seeds, totals = Counter(), defaultdict(list), Counter()
     for seed in range(first, first + count):
-        ledger = History(seed, build, released, None if build is released else previous).play()
+        ledger = History(seed, build, previous).play()
         totals += ledger.totals
         for kind, found in ledger.faults.items():
             faults[kind] += len(found)

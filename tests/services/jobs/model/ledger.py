@@ -97,13 +97,12 @@ class Ledger:
         for other in self.active(work):
             woke_at = max(other.process.woke_at, run.process.woke_at)
             is_paused = other.process.is_paused or run.began < woke_at + RESOLVED_SECONDS
-            # A hung member gives up its endless jobs. Older ones give up their runs too.
-            is_kept = other.process.program.is_current and (work.period_us or work.is_once)
+            is_kept = work.period_us or work.is_once  # a hung member gives up its endless jobs
             was_hung = other.process.is_hung or run.began < other.process.unhung_at + 1
             is_paused |= was_hung and not is_kept
             if other.process is run.process or not (is_paused or self.is_split(work, run.began)):
                 self.fault("two runners", f"{who} and on {other.process.name}")
-        if run.token < (_tokens(earlier) or [0])[-1] and not self._has_just_woken(run):
+        if run.token < (earlier[-1].token if earlier else 0) and not self._has_just_woken(run):
             self.fault("token fell", who)
         if work.is_once and any(map(self._is_lasting_success, earlier)):
             self.fault("once-only job ran again", who)
@@ -111,8 +110,7 @@ class Ledger:
         was_wrong = run.began < self.corrected_at.get(run.process.name, -math.inf) + 0.1
         if run.period and not (self.world.ahead[run.process.name] or was_wrong):
             twins = [e for e in earlier if e.period == run.period and e in self._right_clock]
-            is_repeat = any(self._is_lasting_success(e) or not work.again for e in twins)
-            if is_repeat and not (run.process.is_old and run.began < run.process.woke_at + 1):
+            if any(self._is_lasting_success(e) or not work.again for e in twins):
                 self.fault("period ran twice", f"{who}, period {run.period // 10**6 - EPOCH}")
             self._right_clock.add(run)
         self.runs[work].append(run)
@@ -188,7 +186,7 @@ class Ledger:
                     self.fault("no runner", work.key)
             elif not active:
                 self.fault("no runner", work.key)
-            elif not active[-1].process.is_old and active[-1].token < max(_tokens(runs) or [0]):
+            elif active[-1].token < max(run.token for run in runs):
                 self.fault("token outdated", f"{work.key} on {active[-1].process.name}")
 
     def check_offers(self, works, process):
@@ -223,15 +221,6 @@ class Ledger:
         for work, process in self.waiting:
             if process.is_alive:
                 self.fault("once-only call still waits", f"{work.key} on {process.name}")
-
-
-def _tokens(runs):
-    """Return the runs' tokens, except those from a wrong clock that the release may have lost."""
-    return [
-        run.token
-        for run in runs
-        if not (run.process.is_mixed and run.token > 1e6 * (EPOCH + run.began + 1))
-    ]
 
 
 def periods(work, start, end):

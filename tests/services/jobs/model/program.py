@@ -10,14 +10,12 @@ SLOW_SECONDS, PATIENCE = 3.0, 30.0
 
 
 class Program:
-    """A member's jobs service and its calls. A subclass has the loops of one version."""
-
-    keeps_records = is_current = False
+    """A member's jobs service and its tasks. ``calls.py`` adds the loop of a call."""
 
     def __init__(self, process, ledger):
         self.process, self.ledger = process, ledger
         self.world, self.build = process.world, process.build
-        self.board = self.make_board()
+        self.board = self.build.Board(process.name, LEASE, process.wall_us, self.notify)
         self.service = self.build.Jobs(self.board, lambda: self.world.now, RETRY, lambda: None)
         self.service.attach(process)
         self.runs = {}
@@ -37,9 +35,6 @@ class Program:
 
     def wake(self):
         self.service.call(None, 0)
-
-    def probed_by_stream(self, name):
-        pass
 
     def killed(self):
         for run in [run for runs in self.runs.values() for run in runs if run.has_started]:
@@ -73,7 +68,7 @@ class Program:
             self.unpark(key)
 
     def notify(self, job):
-        if job.is_revoked or (job.is_stopping and self.is_cancelled_to_move(job)):
+        if job.is_revoked or (job.is_stopping and job.spec.is_singleton):
             for run in self.runs.get(job, ()):
                 run.is_stopping = True
         self.unpark(job.spec.key)
@@ -92,26 +87,20 @@ class Program:
 
     def _hold(self, since, *, is_healthy):
         if since == self.process.unhung_at:
-            for job, runs in self.runs.items() if self.is_current and not is_healthy else ():
+            for job, runs in self.runs.items() if not is_healthy else ():
                 is_working = runs[-1].has_started and not job.spec.is_singleton
                 self.board.insist(job, is_working=is_working)
             self.board.set_readiness(is_ready=not self.process.is_hung, is_healthy=is_healthy)
             self.wake()
 
-    def read_token(self, job):
-        job.is_token_read = True
-
-    def is_busy(self, job):
-        return job in self.runs
-
     def release_if_idle(self, job):
-        is_idle = job.is_running and not self.is_busy(job) and (job.is_stopping or not job.calls)
+        is_idle = job.is_running and not job.is_busy and (job.is_stopping or not job.calls)
         if is_idle:
             self.board.release(job)
             self.wake()
         return is_idle
 
-    def function(self, work, job, period=None, watch=lambda: math.inf):
+    def function(self, work, job, period, watch):
         """Play a call of the job's function, which reads its token, and return the outcome."""
         world, rng = self.world, self.world.rng
         run = Run(work, self.process, 0, period, 0.0)
@@ -120,7 +109,7 @@ class Program:
         if run.is_stopping:
             del self.runs[job]
             return "interrupted"
-        self.read_token(job)
+        job.use_token()
         run.token, run.began, run.has_started = job.token, world.now, True
         self.ledger.begin(run)
         end, outcome = world.now + work.duration(rng), "raised"

@@ -1,12 +1,10 @@
 """The loop of ``_runtime/jobs/calls.py``, around the real duties."""
 
-from tests.services.jobs.model.program import LEASE, Program
-
-PREVIOUS = "0.5"
+from tests.services.jobs.model.program import Program
 
 
-class CurrentProgram(Program):
-    keeps_records = is_current = True
+class CallingProgram(Program):
+    """A program that makes the calls of its jobs."""
 
     def __init__(self, process, ledger):
         super().__init__(process, ledger)
@@ -22,12 +20,6 @@ class CurrentProgram(Program):
         build = self.build
         saved = build.decode_record_untrusted(self._disk.get(name) or build.encode_record(record))
         self._disk[name] = build.encode_record(build.merge(saved, record))
-
-    def make_board(self):
-        return self.build.Board(self.process.name, LEASE, self.process.wall_us, self.notify)
-
-    def is_cancelled_to_move(self, job):
-        return job.spec.is_singleton
 
     def drain(self):
         self.board.set_readiness(is_open=False)
@@ -75,11 +67,10 @@ class CurrentProgram(Program):
             seconds = duty.advance(world.now)
             if duty.is_due:
                 duty.begin(world.now)
-                period = None if self.is_current and getattr(duty, "_served", None) else duty.period
+                period = None if getattr(duty, "_served", None) else duty.period
                 run = self.function(work, duty.job, period, lambda: duty.watch(world.now))
                 outcome = yield from run
-                outcomes = getattr(build, "RunOutcome", None) or build.Outcome  # its earlier name
-                duty.end(world.now, outcomes[outcome.upper()])
+                duty.end(world.now, build.RunOutcome[outcome.upper()])
                 self.unpark(work.key)
             elif not (duty.is_over or self.release_if_idle(duty.job)):
                 yield seconds + 1e-9
@@ -88,21 +79,8 @@ class CurrentProgram(Program):
         self.unpark(work.key)
         self.ledger.returned(work, self.process)
 
-    def read_token(self, job):
-        job.use_token()
-
     def trigger(self, work):
         """Ask this member to run a periodic job now, whether or not it is the runner."""
         if work in self.duties:
             self.duties[work].trigger(self.ledger.trigger(work, self.process))
             self.unpark(work.key)
-
-    def is_busy(self, job):
-        return job.is_busy
-
-
-class PreviousProgram(CurrentProgram):
-    """The same loop around the duties of ``PREVIOUS``, whose records have no details."""
-
-    is_current = False
-    read_token = Program.read_token
