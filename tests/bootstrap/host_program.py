@@ -1,7 +1,7 @@
 """One host of ``test_reloads.py``: it forks a worker for each line of its standard input.
 
 A line is the JSON of ``open_member``'s arguments. Workers report their members and warnings as JSON
-lines. Older versions run this too, so it uses only the API that they have.
+lines. The previous release runs this too, so it uses only the API that both have.
 """
 
 import json

@@ -33,7 +33,7 @@ def test_a_request_is_answered_by_the_service_of_the_other_member():
     outgoing, responses = client.ask(b"hello", "b")
     assert client.opened()[-1].address == address_of("b")
     frames = client.frames_sent(outgoing)
-    assert frames == [ServiceRequest("a", "b", ECHO, b"hello")]
+    assert frames == [ServiceRequest("a", "b", ECHO, b"hello", cluster=bytes(4))]
     incoming = server.accept("a")
     server.frames(incoming, *frames)
     assert server.echo.requests == [(b"hello", "a")]

@@ -14,7 +14,7 @@ _WORDS: Final = {
 
 def meaning_of(text: str) -> bool | None:
     """Return the boolean that ``text`` spells, or None if it spells none."""
-    return _WORDS.get(text.strip("\ufeff\"' \t\r\n").lower())
+    return _WORDS.get(text.strip("\"' \t\r\n").lower())
 
 
 def as_boolean(name: str, value: object) -> bool:

@@ -1,8 +1,8 @@
 """Enums of text, which programs pass wherever the API takes a ``str``.
 
 A ``(str, Enum)`` equals its value, but an f-string gives its label, such as ``Jobs.SCHEMA``. The
-names of jobs, replicas and the adapters' topics are built from that label. Stores and older peers
-hold those names, so they must stay as they are, and get a warning.
+names of jobs, replicas and the adapters' topics are built from that label. Stores and peers hold
+those names, so they must stay as they are, and get a warning.
 """
 
 from __future__ import annotations

@@ -21,10 +21,9 @@ if TYPE_CHECKING:
     from trio_gossip._model.locator import Labels
 
 _RESPONSE_PREFIX: Final = b"\xd2TG1"
-_QUERY: Final = Struct(">4s8s4s4s4s6x")
+_QUERY: Final = Struct(">4s8s4s4s4s6x?")
 """Padded to the size of a response, so that a forged source gains an attacker nothing."""
-_RESPONSE: Final = Struct(">4s8sB?8sQ")
-"""One more byte may follow in both: whether the sender is refused, and ``wait_seconds``."""
+_RESPONSE: Final = Struct(">4s8sB?8sQB")
 
 
 class Kinship(IntEnum):
@@ -78,13 +77,14 @@ def encode_query(
     nonce: bytes, cluster: bytes, labels: Labels, *, is_refused: bool = False
 ) -> bytes:
     """Encode a query, given eight random bytes, the cluster id and the labels."""
-    query = _QUERY.pack(QUERY_PREFIX, nonce, cluster, *_label_tags(labels, nonce))
-    return query + bytes([is_refused])
+    return _QUERY.pack(QUERY_PREFIX, nonce, cluster, *_label_tags(labels, nonce), is_refused)
 
 
 def is_refused_kin(query: bytes, response: bytes) -> bool:
     """Return whether a process of this cluster says in a query that its target refuses it."""
-    return query[_QUERY.size :][:1] == b"\1" and _RESPONSE.unpack_from(response)[2] == Kinship.SAME
+    *_, is_refused = _QUERY.unpack_from(query)
+    _, _, kinship, *_ = _RESPONSE.unpack_from(response)
+    return bool(is_refused and kinship == Kinship.SAME)
 
 
 def respond_untrusted(
@@ -93,13 +93,13 @@ def respond_untrusted(
     """Return the response to a query, or None if the query is malformed."""
     if len(query) < _QUERY.size or not query.startswith(QUERY_PREFIX):
         return None
-    _, nonce, theirs, *tags = _QUERY.unpack_from(query)
+    _, nonce, theirs, *tags, _ = _QUERY.unpack_from(query)
     has_other_label = {*tags}.isdisjoint(_label_tags(labels, nonce))
     if has_other_label or (theirs != cluster and any(theirs) and any(cluster)):
         own = Beacon(Kinship.OTHER)
     elif theirs != cluster:
         own = own._replace(kinship=Kinship.COMPATIBLE)
-    return (_RESPONSE.pack(_RESPONSE_PREFIX, nonce, *own[:-1]) + bytes(own[-1:]))[: len(query)]
+    return _RESPONSE.pack(_RESPONSE_PREFIX, nonce, *own)
 
 
 def parse_response_untrusted(data: bytes, nonce: bytes) -> Beacon | None:
@@ -107,5 +107,4 @@ def parse_response_untrusted(data: bytes, nonce: bytes) -> Beacon | None:
     if len(data) < _RESPONSE.size or not data.startswith(_RESPONSE_PREFIX + nonce):
         return None
     _, _, kinship, *rest = _RESPONSE.unpack_from(data)
-    rest += data[_RESPONSE.size :][:1]
     return Beacon(Kinship(kinship), *rest) if kinship <= Kinship.SAME else None

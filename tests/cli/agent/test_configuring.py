@@ -37,9 +37,9 @@ def check_config(tmp_path):
     return check
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("end", ["\n", "\r\n"])
-def test_a_config_file_may_be_utf_8_or_utf_16_with_either_line_ending(check_config, encoding, end):
+def test_a_config_file_may_have_a_byte_order_mark_and_crlf(check_config, encoding, end):
     assert check_config(GOOD.replace("\n", end), encoding=encoding) == (
         "the configuration is valid\n",
         0,
@@ -103,11 +103,12 @@ def test_all_errors_in_a_config_file_are_reported(check_config):
     assert ["FILE:1" in line or "FILE:2" in line for line in output.splitlines()] == [True, True]
 
 
-def test_a_latin_1_config_file_is_reported_as_invalid_utf_8(check_config):
-    assert (
-        "FILE:3: not valid UTF-8"
-        in check_config(GOOD.lstrip("\n").replace("#", "#\n\n#", 1), encoding="latin-1")[0]
-    )
+@pytest.mark.parametrize("encoding", ["latin-1", "utf-16"])
+def test_a_config_file_that_is_not_utf_8_gets_one_line_with_the_cure(check_config, encoding):
+    output, status = check_config(GOOD, encoding=encoding)
+    (line,) = output.splitlines()
+    assert "FILE: not UTF-8; save the file as UTF-8 (in Windows PowerShell, with" in line
+    assert status != 0
 
 
 def test_options_override_the_environment_which_overrides_the_file(agent_settings, monkeypatch):

@@ -21,10 +21,9 @@ def test_an_option_below_a_table_header_gets_a_warning(agent_settings, caplog, h
     assert "secret" not in warning
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_a_header_is_recognized_in_a_file_from_windows(tmp_path, caplog, encoding):
+def test_a_header_is_recognized_in_a_file_from_windows(tmp_path, caplog):
     file = tmp_path / "agent.toml"
-    file.write_bytes('[tag]\r\nkeyring = "a"\r\n'.encode(encoding))
+    file.write_bytes('[tag]\r\nkeyring = "a"\r\n'.encode("utf-8-sig"))
     assert run("agent", "--bind", ANY_PORT, "--config", file, "--check-config").exit_code == 0
     (warning,) = caplog.messages
     assert ":2: keyring is an entry of [tag]" in warning

@@ -113,7 +113,7 @@ def test_a_key_is_read_from_a_file_or_standard_input(tmp_path, monkeypatch, key)
     path.write_text(f"# new\n\n{key.text}\n")
     path.chmod(0o600)
     assert read_key(str(path)) == key
-    type_in(monkeypatch, f"  # new\n{key.text}".encode())
+    type_in(monkeypatch, f"  # new\n{key.text}".encode("utf-8-sig"))
     assert read_key("-") == key
     monkeypatch.setattr(module.sys, "stdin", None)  # standard input is closed
     with refused("standard input: no key found"):

@@ -49,8 +49,8 @@ async def restarted(network, file, **changes):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-async def test_members_are_found_from_a_utf_8_or_utf_16_snapshot(gossip_network, file, encoding):
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
+async def test_members_are_found_from_a_snapshot_from_windows(gossip_network, file, encoding):
     async with gossip_network.clusters("a", "köln") as (_, b):
         dead = "".join(f"10.8.0.{n}:7946 gone {n}\r\n" for n in range(1, 41))
         text = f"# für später\r\n\r\n{dead}  {b.local.address}\tköln  # the seed \r\n"

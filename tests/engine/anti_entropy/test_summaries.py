@@ -450,13 +450,3 @@ def test_a_restarted_suspect_with_an_empty_table_can_refute():
     restarted.receive("me", accuse("x", "me"))
     accuser.receive("x", *restarted.messages(Alive, to="me"))
     assert not is_suspected(accuser, "x")
-
-
-def test_a_peer_with_other_plane_codes_is_reconciled_once_per_push_pull_interval():
-    """Another version has the plane under code 1, and its digests cannot be compared."""
-    made = settled("a", push_pull_interval=20.0)
-    plane = with_state(made)
-    end = made.now + 30.0
-    while made.now < end:
-        probe(made, 0, summary=pack_sums(OLD, {0: digest(made), 1: ODD}))
-    assert plane.reconciled == ["a", "a"]

@@ -35,7 +35,7 @@ def test_every_member_learns_the_capabilities_of_every_other(monkeypatch):
 
 @pytest.mark.long
 def test_push_pull_repairs_features_that_a_relay_has_dropped(monkeypatch):
-    announce(monkeypatch, FAR)
+    announce(monkeypatch, FAR | TOPICS_CAPABILITY)
     world = cluster("a", "b", "c")
     world.run(40)
     engine = world.processes["a"].engine

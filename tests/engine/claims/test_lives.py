@@ -1,4 +1,4 @@
-"""A restart gives its two events once, also if an older peer relays an entry without its life."""
+"""A restart gives its two events once, also if a peer relays an entry without its life."""
 
 import pytest
 

@@ -144,7 +144,7 @@ def test_a_single_false_unreachable_report_is_ignored():
     assert not remarks(bench)
 
 
-def test_plain_acks_and_nacks_of_older_intermediaries_decide_reachability():
+def test_plain_acks_and_nacks_of_intermediaries_decide_reachability():
     bench = reaching("a", "b")
     for _ in range(2):
         bench.sent.clear()
@@ -344,7 +344,7 @@ def test_gossip_goes_by_stream_to_a_member_that_acks_only_by_stream():
     assert address_of("a") in {sent.address for sent in bench.sent}
 
 
-def test_an_older_member_that_refuses_packets_by_stream_gets_datagrams():
+def test_a_member_that_refuses_packets_by_stream_gets_datagrams():
     bench = answering_by_stream()
     exchange = streams_to(bench, "x")[0]
     bench.do("exchange_opened", exchange)

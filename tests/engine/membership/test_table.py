@@ -227,18 +227,6 @@ def test_a_subclass_sees_every_change_that_the_engine_makes():
     assert seen[8:] == ["bury"]
 
 
-def test_entry_evidence_is_an_alias_of_entry_proven():
-    class Noting(Membership):
-        def witness(self, entry, incarnation):
-            entry.evidence = max(entry.evidence, incarnation)
-
-    table = Noting()
-    me = Member("me", address_of("me"), MemberState.ALIVE, 1)
-    entry = table.adopt(me, now=0.0, rng=random.Random(1))
-    table.witness(entry, 7)
-    assert entry.proven == entry.evidence == 7
-
-
 def test_failed_and_left_members_do_not_count_toward_the_cluster_size():
     bench = Bench(detector="memberlist")  # its suspicion timeout grows with the cluster size
     for number in range(99):

@@ -43,15 +43,8 @@ def test_a_response_tells_the_kinship_and_is_no_larger_than_its_query(asker, res
     assert len(response) <= len(query)
     assert parse_response_untrusted(response, b"87654321") is None
     assert respond_untrusted(response, *responder, READY) is None
-    with pytest.raises(DecodeError, match="shape"):  # which older members count, but do not log
+    with pytest.raises(DecodeError, match="shape"):  # which a bare engine counts, but does not log
         NativeCodec().unpack_untrusted(query)
-
-
-def test_a_query_of_the_build_with_shorter_beacons_gets_a_shorter_response():
-    query, waiting = encode_query(NONCE, SHOP, NO_LABEL), READY._replace(wait_seconds=60)
-    long, short = (respond_untrusted(each, SHOP, NO_LABEL, waiting) for each in (query, query[:30]))
-    assert (len(short), parse_response_untrusted(short, NONCE)) == (30, READY)
-    assert parse_response_untrusted(long, NONCE) == waiting
 
 
 def test_the_signposts_of_a_cluster_never_change():
@@ -135,7 +128,7 @@ def test_of_two_members_that_refuse_each_other_only_the_later_gives_way():
     assert [refusal.outranks(age, 100.0) for age in (None, 49.0, 51.0)] == [True, True, False]
 
 
-def test_an_older_stranger_is_left_alone_until_its_port_has_been_closed():
+def test_a_silent_stranger_is_left_alone_until_its_port_has_been_closed():
     place = Place("seed")
     place.record_failure(FIRST, None, REJECTION, 0.0, is_named=True)
     assert not place.may_dial(FIRST, None, 300.0)

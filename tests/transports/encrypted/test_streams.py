@@ -233,7 +233,7 @@ def test_a_peer_whose_configuration_dropped_our_primary_key_is_not_sent_it():
     assert_rejected(opener, response, "a key that our configuration does not list")
 
 
-def test_keys_that_an_older_build_sends_without_a_rotation_are_not_adopted():
+def test_keys_that_a_peer_sends_without_a_rotation_are_not_adopted():
     opener, acceptor = asked(Keyring([K2, K1]))
     keys = acceptor._ours.seal(b"\2", bytes([len(K2)]) + K2)
     assert_rejected(opener, keys, "a key that our configuration does not list")

@@ -1,11 +1,11 @@
-"""What the native sealers do with stray bytes, oversized records and peers of older builds."""
+"""What the native sealers do with stray bytes and oversized records."""
 
 import hashlib
 
 import pytest
 
 from tests.clocks import START
-from tests.transports.encrypted_helpers import K1, A, B, rotated, sealed, sealer, session, switched
+from tests.transports.encrypted_helpers import K1, A, B, rotated, sealed, sealer, session
 from trio_gossip_transports import Key, Keyring
 from trio_gossip_transports._encrypted.sealing import native, streams
 from trio_gossip_transports._encrypted.sealing.native import BODY_BYTES, HELLO, OVERHEAD, RESET
@@ -102,13 +102,6 @@ def test_a_byte_that_is_inserted_before_a_whole_record_breaks_the_stream(peer):
 def test_a_record_of_the_handshake_breaks_an_open_stream(peer, kind):
     with pytest.raises(SealedStreamError, match="unknown kind"):
         peer.send(kind)
-
-
-def test_an_older_build_gets_the_keys_in_the_only_record_that_it_knows():
-    peer = RawOpener(switched())
-    with pytest.raises(SealedStreamError, match="was sent the current keys"):
-        peer.send(streams._ASK)
-    assert peer.kinds_received() == [streams._NEWER, streams._KEYRING, streams._END]
 
 
 def test_a_dialling_peer_cannot_pose_as_a_member_that_refuses_our_key():

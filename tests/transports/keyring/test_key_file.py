@@ -44,7 +44,7 @@ def test_a_keyring_round_trips_through_a_file_with_mode_0600(path):
 # -- content ---------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "latin-1", "cp1252"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "latin-1", "cp1252"])
 @pytest.mark.parametrize("ending", ["\n", "\r\n", "\r"], ids=["unix", "windows", "old-mac"])
 def test_key_files_are_read_in_common_encodings_and_line_endings(path, encoding, ending):
     lines = ["# Schlüssel für Zürich", "", f"  {ONE} ", "   # more", TWO, ""]
@@ -57,7 +57,8 @@ def test_key_files_are_read_in_common_encodings_and_line_endings(path, encoding,
     [
         (b"", "no key found"),
         (b"# only words\n", "no key found"),
-        (b"\xff\xfe", "no key"),
+        (f"{ONE}\r\n".encode("utf-16"), "line 1: not UTF-8; save .* Windows PowerShell"),
+        (f"# keys\r\n{ONE}\r\n".encode("utf-16"), "line 1: not UTF-8"),
         (b"secret-but-no-base64!\n", "line 1: a key must be base64"),
         (b"# x\n" + b"QUJD\n", "line 2: a key must have 16, 24 or 32 bytes, not 3"),
         (b"#" * (FILE_BYTES_MAX + 1), "longer than"),

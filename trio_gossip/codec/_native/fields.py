@@ -107,9 +107,7 @@ def unpack_voucher(value: object) -> tuple[str, int, int]:
 def pack_voucher(voucher: str, life: int, features: int = 0) -> str:
     """Encode a voucher's name and the member's ``life`` and ``features`` in a single text field.
 
-    A peer that does not support one of the numbers reads the text as the name of an unknown
-    voucher, which has the same effect as no voucher, and gossips it unchanged. The numbers are
-    omitted if the voucher's name leaves no room for them, ``features`` first.
+    The numbers are omitted if the voucher's name leaves no room for them, ``features`` first.
     """
     if not life:
         return voucher

@@ -70,7 +70,7 @@ class TableSender:
         end.lives = struct.pack(f">{len(lives)}Q", *lives) if any(lives) else b""
         if len(end.state) == 8 and len(members) < LIVES_BYTES_MAX // 8:
             # The native protocol has no field for the services' state, so it is appended as an
-            # extra lifetime id. Older members ignore the extra id.
+            # extra lifetime id.
             end.lives = end.lives.ljust(8 * len(members), b"\0") + end.state
         if features := _pack_features(members):
             trailer = end.lives.ljust(8 * len(members) + 8, b"\0") + features

@@ -204,8 +204,8 @@ class TableWriter:
     ) -> None:
         """Emit the events for an active member that is now alive: restart, recovery or update."""
         known = self._with_last_life(before)
-        # An older peer omits the life when it relays an entry. Only a later claim can then show
-        # whether the member has restarted.
+        # A claim lacks the life if its voucher or its table had no room for it. Only a later claim
+        # can then show whether the member has restarted.
         if known.life and not member.life:
             self._last_lives[member.name] = known.life
         else:

@@ -58,7 +58,7 @@ class StreamGossip(Service):
 
         def ended(answer: bytes | Exception) -> None:
             self._in_flight -= 1
-            # The peer is an older member without this service.
+            # A peer that refuses the stream, as a busy one does, may still receive datagrams.
             if is_stream_only and isinstance(answer, RemoteProtocolError):
                 context.outbox.send(packet, member.address, member.name)
 

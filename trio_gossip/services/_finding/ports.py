@@ -1,9 +1,9 @@
 """Which ports of a host a search probes, and when. A search must not look like a port scan.
 
 The processes of a host take the first free port, so most hosts have a member on the first one. If
-not, the cluster's signposts name a member. Older builds have none, but after a reload their ``n``
-workers have the ports from the ``n``-th on, so one of them is on a *rung*: the first, second,
-fourth or eighth port after the first, and so on. A slow sweep finds all others.
+not, the cluster's signposts name a member. Another program may hold those ports. But after a
+reload, ``n`` workers have the ports from the ``n``-th on, so one of them is on a *rung*: the first,
+second, fourth or eighth port after the first, and so on. A slow sweep finds all others.
 
 A host without a member gets at most 25 packets in the first ``FRUGAL_SECONDS``: 12 for the first
 survey, or up to 19 if it drops them at first, and one for each later round, called a *poll*.
@@ -110,7 +110,7 @@ class Prober:
             return plan._replace(knock=None) if is_routine else plan
 
         plan = plan._replace(
-            # Members without beacons are on the near ports, and only a connection reveals them.
+            # Most members are on the near ports. If UDP is blocked, only a connection reveals them.
             connect_ports={*self.ports[: seeds.NEAR_PORTS], *signposts, *pending},
             signposts=signposts,
             member_ports=self.ports,
@@ -175,11 +175,11 @@ class Prober:
         )
 
     def _sweep(self) -> list[int]:
-        """Return the next few of the near ports, which all builds take, and of the far ones."""
+        """Return the next few of the near ports, and of the far ones."""
         near = self.ports[1 : seeds.NEAR_PORTS]
         far = self.ports[seeds.NEAR_PORTS :]
         # The shares are tuning: with any others, each port still gets its turn. These visit the few
-        # near ports, whose older members have no signpost, about ten times as often as a far one.
+        # near ports, where most members are, about ten times as often as a far one.
         return [*self._next_of(near, SWEEP_PORTS // 4), *self._next_of(far, 3 * SWEEP_PORTS // 4)]
 
     def _next_of(self, ports: Sequence[int], count: int) -> list[int]:

@@ -31,7 +31,7 @@ RESPONSE_SECONDS: Final = 0.01
 
 SILENT_SECONDS: Final = 0.6
 """Seconds for which a survey keeps querying a port that accepts connections but does not respond.
-Its process may be paused, may be an older member, or may be another program.
+Its process may be paused, may get no datagrams, or may be another program.
 """
 
 
