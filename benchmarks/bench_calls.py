@@ -54,8 +54,8 @@ import pydantic
 import trio
 from common.harness import load_average, spread
 
-from trio_gossip import Call, SharedValue
-from trio_gossip_transports import Keyring, open_member, start_member
+from trio_gossip import Call, SharedValue, open_member, start_member
+from trio_gossip_transports import Keyring
 
 PAYLOAD = b"x" * 100
 CONCURRENCY = 64

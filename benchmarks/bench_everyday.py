@@ -31,9 +31,9 @@ is 1 if a message was lost.
 
 With several --source options, each checkout is a contender, and the later ones
 are also compared with the first, on the same loop. The idle shape has no peer,
-so its target assumes that the first checkout is version 0.5 (commit 7aa067c):
+so only this gives it a ratio:
 
-  bench_everyday.py --source 0.5=../old --source new=.
+  bench_everyday.py --source old=../old --source new=.
 
 The default run takes about ten minutes, and each contender needs 1.5 GB. The
 script starts redis-server, and "pip install --group bench" installs the
@@ -76,7 +76,6 @@ TARGETS = {
     "calls, 100 kB on trio": 0.9,
     "calls, 1 MB": 0.9,
     "calls, 1 MB on trio": 0.8,
-    "idle, 32 workers": 0.5,
 }
 """The highest acceptable ratio of CPU time to that of the first contender."""
 

@@ -136,7 +136,7 @@ def compare(title, options, contenders, play, targets):
     further_peers = [label for label in labels if label in GRPC_KINDS]
     for base in dict.fromkeys([labels[0], *further_peers, *firsts]):
         is_peer = base not in firsts
-        has_target = base == labels[0] if is_peer else title.startswith("idle")
+        has_target = is_peer and base == labels[0]
         for label in labels[labels.index(base) + 1 :]:
             is_on_trio = label.endswith(ON_TRIO)
             if not is_peer and is_on_trio != base.endswith(ON_TRIO):

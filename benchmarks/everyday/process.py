@@ -102,7 +102,8 @@ class Ours(Application):
         return {}
 
     async def open(self, name, address):
-        from trio_gossip_transports import Keyring, open_member
+        from trio_gossip import open_member
+        from trio_gossip_transports import Keyring
 
         async def respond(request):
             return request.payload

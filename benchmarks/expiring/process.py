@@ -49,7 +49,7 @@ class Ours(Requests, everyday_process.Ours):
 
     async def load(self):
         """Import the library, so that the time until a worker is ready does not include that."""
-        from trio_gossip_transports import open_member
+        from trio_gossip import open_member
 
         return open_member.__name__
 

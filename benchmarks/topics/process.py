@@ -14,8 +14,8 @@ from contextlib import AsyncExitStack
 
 from common import harness  # noqa: F401  # makes the project importable
 
-from trio_gossip import Gap
-from trio_gossip_transports import Keyring, open_member
+from trio_gossip import Gap, open_member
+from trio_gossip_transports import Keyring
 
 TOPICS = [f"topic-{number}" for number in range(1000)]
 PAYLOAD = struct.Struct("d92x")

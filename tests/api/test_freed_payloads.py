@@ -25,8 +25,9 @@ from trio_gossip import (
     PeerUnreachableError,
     QuestionRefusedError,
     StreamCall,
+    open_member,
+    start_member,
 )
-from trio_gossip_transports import open_member, start_member
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 

@@ -209,8 +209,8 @@ async def test_cut_off_lasts_until_all_failed_members_are_forgotten(
 
 
 @pytest.mark.long
-async def test_forget_reports_false_for_an_older_member_without_a_gone_list(gossip_network):
+async def test_forget_reports_none_for_a_member_that_refuses_the_call(gossip_network):
     async with gossip_network.clusters(*"abc") as (a, b, c):
-        b._driver.rpc_server.by_name.clear()  # simulate an older version
+        b._driver.rpc_server.by_name.clear()
         await c.leave()
-        assert await a.forget("c") == {"a": True, "b": False}
+        assert await a.forget("c") == {"a": True, "b": None}

@@ -199,7 +199,7 @@ async def test_no_key_is_installed_while_a_member_sends_or_accepts_plaintext(sea
 
 
 async def test_a_key_change_error_names_the_member_without_the_key_service(sealed):
-    """The member's transport hides its keyring, as that of an earlier version does."""
+    """The member's transport hides its keyring, as a custom one may."""
     [a] = await sealed.cluster("a")
     ring = Keyring([OLD])
 

@@ -91,15 +91,12 @@ async def test_a_draining_member_receives_messages(world, nursery):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("is_announced", [False, True], ids=["older", "rolled back"])
-async def test_an_older_member_gets_a_stream_for_each_message(world, monkeypatch, is_announced):
-    if not is_announced:
-        monkeypatch.setattr(driver.MessageSender, "capabilities", 0)
-    monkeypatch.setattr(driver, "is_marked", lambda _: False)
+async def test_a_member_without_the_capability_gets_a_stream_for_each_message(world, monkeypatch):
+    monkeypatch.setattr(driver.MessageSender, "capabilities", 0)
     a, b = await world.cluster_of("ab")
     await a.send_reliable("b", b"x")
     assert b.statistics().messages_unread == 1
-    assert "asked_unknown" not in counters(b)
+    assert a._driver.sender.open == 0
 
 
 @pytest.mark.long

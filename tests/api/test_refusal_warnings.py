@@ -54,8 +54,8 @@ def move_past_an_agent(caplog, rule, seconds):
 
 @pytest.mark.long
 @pytest.mark.parametrize(("seconds", "count"), [(20, 0), (80, 1)])
-def test_only_lasting_refusals_by_an_older_peer_are_logged(caplog, monkeypatch, seconds, count):
-    # An agent that remembers no refused peer responds as the released versions do.
+def test_only_lasting_refusals_that_name_no_rule_are_logged(caplog, monkeypatch, seconds, count):
+    # An agent that has forgotten a refused peer cannot name the rule.
     monkeypatch.setattr("trio_gossip.engine._claims.admission.RULED_OUT_MAX", 0)
     move_past_an_agent(caplog, "allowed_networks", seconds)
     lines = lines_with(caplog, "moved is no active member here; check whether")
@@ -185,7 +185,7 @@ async def test_a_refusal_is_logged_with_memberlists_format(world, caplog):
 @pytest.mark.parametrize(
     ("text", "count"),
     [
-        ("peer does not admit me", 1),  # released versions name neither rule
+        ("peer does not admit me", 1),
         ("peer does not admit me\n\x1b[2J", 0),  # the codec rejects such a text
         ("peer has no room for more than 2 members", 0),
     ],

@@ -13,7 +13,6 @@ from opentelemetry.trace import SpanKind, StatusCode
 from tests.spans import record_spans, with_baggage
 from trio_gossip import AnswerError, Call, JobFailedError, QuestionRefusedError, open_member
 from trio_gossip._runtime.rpc import client
-from trio_gossip._runtime.rpc.server import RpcServer
 from trio_gossip.services._rpc.channel import CHUNK_BYTES
 from trio_gossip.services._rpc.trace_context import (
     CONTEXT_BYTES_MAX,
@@ -256,15 +255,6 @@ def test_the_encoding_of_a_context():
     assert (data, dropped) == (b"\0\0\0\0\0\0\1\2a:1:2\n", ["ask_context_dropped"])
     assert decode_context(258, data + b"\xff\n\n") == {"a": "1:2"}
     assert decode_context(259, data) == decode_context(258, b"") == {}
-
-
-@pytest.mark.long
-async def test_a_member_without_the_capability_gets_no_context(gossip_network, spans, monkeypatch):
-    monkeypatch.setattr(RpcServer, "capabilities", 0)
-    async with gossip_network.clusters("a", "b") as (a, b):
-        register(b, spans)
-        await a.ask("b", "work")
-    assert spans.paths() == ["client work", "server work > inner"]
 
 
 @pytest.mark.long

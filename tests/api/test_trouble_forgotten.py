@@ -46,14 +46,9 @@ class Node:
         return await self.handlers[FORGET](SimpleNamespace(payload=payload))
 
 
-def failing(*errors):
-    """Return a peer that lists "z", but whose first calls raise ``errors``."""
-    remaining = list(errors)
-
-    async def serve(payload):
-        if remaining:
-            raise remaining.pop()
-        return await Node("z").serve(payload)
+def failing(error):
+    async def serve(_):
+        raise error
 
     return serve
 
@@ -75,11 +70,9 @@ async def test_each_member_says_whether_it_listed_the_name_and_keeps_its_other_n
     assert await a.forget("y") == {"a": False, "b": True, "c": True}
 
 
-async def test_a_peer_is_asked_twice_if_it_refuses_and_is_none_if_it_is_not_reached():
-    refusal = QuestionRefusedError("refused")
+async def test_a_peer_is_none_if_it_refuses_or_is_not_reached():
     peers = {
-        "busy": failing(refusal),
-        "old": failing(refusal, refusal),
+        "busy": failing(QuestionRefusedError("refused")),
         "down": failing(PeerUnreachableError("no route")),
         "slow": slow(FORGET_SECONDS - 0.1),
         "stuck": slow(FORGET_SECONDS + 0.1),
@@ -87,8 +80,7 @@ async def test_a_peer_is_asked_twice_if_it_refuses_and_is_none_if_it_is_not_reac
     await trio.sleep(1000)  # so that the timeout cannot pass for a deadline
     assert await Node("z", peers).forget("z") == {
         "a": True,
-        "busy": True,
-        "old": False,
+        "busy": None,
         "down": None,
         "slow": True,
         "stuck": None,

@@ -10,10 +10,16 @@ from contextvars import ContextVar, copy_context
 import pytest
 import trio
 
-from trio_gossip import AnswerError, Config, LocalProtocolError, QuestionRefusedError
+from trio_gossip import (
+    AnswerError,
+    Config,
+    LocalProtocolError,
+    QuestionRefusedError,
+    open_member,
+    start_member,
+)
 from trio_gossip._api.blocking import loop_function
 from trio_gossip._api.blocking.bridge import ThreadBridge
-from trio_gossip_transports import open_member, start_member
 
 pytestmark = pytest.mark.sockets
 

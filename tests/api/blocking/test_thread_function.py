@@ -7,12 +7,11 @@ import pytest
 import trio
 import trio.lowlevel
 
-from trio_gossip import AnswerError
+from trio_gossip import AnswerError, start_member
 from trio_gossip._api.blocking.thread_function import ThreadFunction
 from trio_gossip._runtime.rpc import server
 from trio_gossip._runtime.rpc.handler_context import RUNNING
 from trio_gossip.services._rpc.slots import Handler, Slots
-from trio_gossip_transports import start_member
 
 
 class Call:

@@ -8,8 +8,7 @@ import pytest
 from opentelemetry import baggage, trace
 
 from tests.spans import record_spans, with_baggage
-from trio_gossip import AnswerError, Call, QuestionRefusedError
-from trio_gossip_transports import open_member, start_member
+from trio_gossip import AnswerError, Call, QuestionRefusedError, open_member, start_member
 
 pytestmark = pytest.mark.sockets
 

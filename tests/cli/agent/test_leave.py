@@ -9,7 +9,6 @@ import pytest
 
 from tests.cli.control.control_helpers import serving
 from tests.cli.processes import COMMAND, agent, command
-from trio_gossip._control.server import RequestError
 
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
 
@@ -53,20 +52,15 @@ async def test_an_event_handler_goes_on_after_its_own_leave(socket_folder):
         assert b"cleaned up" in a.errors
 
 
-@pytest.mark.parametrize(("is_older", "expected"), [(False, [["7"]]), (True, [["7"], []])])
-async def test_a_handler_repeats_its_leave_only_for_an_older_member(
-    socket_folder, monkeypatch, is_older, expected
-):
+async def test_the_leave_of_a_handler_names_its_agent(socket_folder, monkeypatch):
     path = str(socket_folder / "socket")
     requests = []
 
     async def respond(_, arguments):
         requests.append(arguments)
-        if is_older and arguments:
-            raise RequestError("this member knows no request 'leave' of this form")
         return [("acked", 1)]
 
     monkeypatch.setenv("TRIO_GOSSIP_AGENT_PID", "7")
     async with serving(path, respond):
         assert (await command("leave", "--control", path)).exit_code == 0
-    assert requests == expected
+    assert requests == [["7"]]

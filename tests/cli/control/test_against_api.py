@@ -324,7 +324,7 @@ NOT_COMPARED = {
     ("explain", "monitor"): "prints the member's own account of events, with times that move on",
     ("keys list", "keys install", "keys use", "keys remove"): "needs an encrypted cluster",
     ("reload",): "needs TLS certificates",
-    ("shared restore",): "needs a store that version 0.6 has written",
+    ("shared restore",): "needs a store with keys that are set aside",
 }
 
 

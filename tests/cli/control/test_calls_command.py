@@ -8,7 +8,6 @@ import pytest
 
 from tests.cli.processes import run
 from trio_gossip import AnswerError, QuestionRefusedError, open_member, start_member
-from trio_gossip._control import handlers
 
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
 
@@ -50,16 +49,6 @@ def test_a_name_with_nothing_but_refusals_is_not_ok(member):
     member.answers_json("greet")(lambda name: name)
     member.ask_json("a", "greet", "you")
     assert state() == ["greet", "made", "ok"]
-
-
-def test_a_member_without_the_request_gets_advice(member, monkeypatch):
-    def refuse(_):
-        raise handlers._unknown("calls")
-
-    monkeypatch.setattr(handlers.Control, "_list_calls", refuse)
-    done = run("calls")
-    assert done.exit_code == 1
-    assert "without figures of calls: upgrade it" in done.stderr
 
 
 def test_calls_that_asyncio_cancels_are_unanswered(member):

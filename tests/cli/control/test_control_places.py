@@ -85,7 +85,7 @@ def test_an_agent_is_found_despite_different_environment_variables(
     assert "no control socket found for " in refusal()
 
 
-def test_a_login_adds_a_socket_in_the_session_directory_for_older_commands(machine):
+def test_a_login_adds_a_socket_in_the_session_directory(machine):
     with open_locations(None, "a") as locations:
         folder = machine.log_in() / "trio-gossip"
         for location in locations:

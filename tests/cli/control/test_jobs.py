@@ -8,17 +8,34 @@ from functools import partial
 import pytest
 import trio
 
-from tests.cli.control.control_helpers import connect, serving, wait_until
+from tests.cli.control.control_helpers import connect, wait_until
 from tests.cli.processes import PATIENCE, agent, command, refusal
 from trio_gossip import open_member
 from trio_gossip._control.jobs import JOB_COMMANDS_MAX
-from trio_gossip._control.server import RequestError
 from trio_gossip._control.wire import pack
 from trio_gossip.cli.control.jobs import _lines
 
 NIGHT = 1_893_466_800  # 2030-01-01 03:00 UTC
-OLDEST = {"key": "b", "tag": "", "state": "running", "runners": [{"name": "v"}], "offers": ["v"]}
-NIGHTLY = OLDEST | {
+NO_RUNS = dict.fromkeys(
+    [
+        "problem",
+        "next_due",
+        "schedule",
+        "last_start",
+        "last_outcome",
+        "last_error",
+        "last_message",
+        "last_success",
+    ]
+) | {"failures": 0, "is_idle": False}
+RUNNING = NO_RUNS | {
+    "key": "b",
+    "tag": "",
+    "state": "running",
+    "runners": [{"name": "v"}],
+    "offers": ["v"],
+}
+NIGHTLY = RUNNING | {
     "key": "report",
     "problem": "failing",
     "is_idle": True,
@@ -37,7 +54,7 @@ NIGHTLY = OLDEST | {
 
 def test_the_table_has_a_row_for_each_job_and_keeps_control_characters_out():
     waiting = {"key": "a\x1b[2J", "state": "waiting", "runners": [], "offers": [*"\x1bwxyz"]}
-    assert [line.split() for line in _lines({"jobs": [OLDEST | waiting, OLDEST]})] == [
+    assert [line.split() for line in _lines({"jobs": [RUNNING | waiting, RUNNING]})] == [
         ["key", "state", "runner"],
         [r"a\x1b[2J", "waiting"],
         ["offered", "by", r"\x1b,", "w,", "x", "and", "2", "more"],
@@ -78,13 +95,13 @@ def test_a_job_is_shown_with_its_schedule_its_error_and_local_times_that_name_th
     ("changes", "summary"),
     [
         ({"next_due": NIGHT, "is_idle": False}, "1 running"),
-        ({"next_due": NIGHT}, "1 scheduled"),  # from an older member
+        ({"next_due": NIGHT, "is_idle": True}, "1 scheduled"),
         ({"state": "waiting", "is_idle": True, "problem": "overdue"}, "1 waiting, 1 overdue"),
         ({"state": "unoffered", "is_idle": True, "problem": "overdue"}, "1 unoffered"),
     ],
 )
 def test_only_a_job_with_a_runner_is_scheduled_and_a_removed_one_is_not_overdue(changes, summary):
-    lines = list(_lines({"jobs": [OLDEST | changes]}))
+    lines = list(_lines({"jobs": [RUNNING | changes]}))
     assert summary in lines
     assert ("jobs forget" in lines[-1]) == ("unoffered" in summary)
 
@@ -119,7 +136,7 @@ def result(done):
 @pytest.mark.long
 @pytest.mark.sockets
 async def test_a_run_reports_its_outcome_and_leaves_the_text_of_keys_and_errors_alone(path):
-    key, errors = "sync --dry-run \x1b", [ValueError("this agent knows no request --all")] * 2
+    key, errors = "sync --dry-run \x1b", [ValueError("no such option: --all")] * 2
 
     async def work():
         if errors:
@@ -219,18 +236,6 @@ async def test_an_action_without_a_key_is_a_prefix_and_gets_a_hint(path, word):
 @pytest.mark.parametrize("words", ["start report", "run --tag role", "run a b"])
 def test_other_arguments_are_refused_before_a_member_is_asked(path, words):
     assert "--control" not in refusal("jobs", *words.split(), "--control", path)
-
-
-@pytest.mark.sockets
-@pytest.mark.parametrize("word", ["run", "forget"])
-async def test_an_older_member_is_named_as_the_cause(path, word):
-    async def older(name, _arguments):
-        raise RequestError(f"this member knows no request {name!r} of this form")
-
-    async with serving(path, older):
-        done = await command("jobs", word, "report", "--control", path)
-    text = f'this member runs a version of trio-gossip without "jobs {word}": upgrade it'
-    assert result(done) == (1, "", f"trio-gossip: {text}\n")
 
 
 @pytest.mark.long

@@ -12,7 +12,6 @@ import trio
 from tests.cli.control.control_helpers import connect, read_all, send_request, serving
 from tests.cli.processes import PATIENCE, agent, command, refusal, running
 from trio_gossip import ConfigError, open_member
-from trio_gossip._control.server import RequestError
 from trio_gossip._control.topics import SUBSCRIBERS_MAX, UNREAD_BYTES_MAX
 from trio_gossip._control.wire import LONG_ARGUMENT_BYTES_MAX, Frames, pack, pack_request
 from trio_gossip.cli.control.topics import TOPICS_MAX
@@ -106,13 +105,6 @@ async def test_bad_input_is_refused_in_one_line(path):
 
 @pytest.mark.parametrize("argv", [("publish", "t", "x"), ("subscribe", "t")])
 async def test_topic_commands_fail_on_a_member_without_topic_support(path, argv):
-    async def old_agent(name, _arguments):
-        raise RequestError(f"this agent knows no request {name!r} of this form")
-
-    async with serving(path, old_agent):
-        done = await command(*argv, "--control", path)
-        assert done.exit_code == 1
-        assert "without topics: upgrade it" in done.stderr
     async with program(path, wire="memberlist"):
         done = await command(*argv, "--control", path)
         assert done.exit_code == 1

@@ -11,7 +11,7 @@ import trio
 from tests.cli.control.control_helpers import send_request, serving, wait_until
 from tests.cli.processes import assert_refused, command
 from trio_gossip import open_member
-from trio_gossip._control import handlers, locations
+from trio_gossip._control import locations
 from trio_gossip._control.server import RequestError
 from trio_gossip._control.wire import rows_of
 from trio_gossip._runtime.readiness import Hold
@@ -90,19 +90,6 @@ async def test_the_owner_among_several_tags_is_that_of_the_api(a):
         done = await typed(f"owners {key} --tag stage=test --tag role=web --control a")
         assert done.stdout == f"{owner.name}\n"
     assert (await typed("owners key --count 9 --tag role=web --tag dn")).stdout == "b\n"
-
-
-async def test_an_old_member_is_never_asked_with_fewer_tags(path):
-    requests = []
-
-    async def respond(request, _):
-        requests.append(request)
-        raise handlers._unknown(request)
-
-    async with serving(path, respond):
-        done = await typed("ask greet --tag a=1 --tag b=2")
-    assert (done.exit_code, requests) == (1, ["ask-tagged"])
-    assert "upgrade it" in done.stderr
 
 
 @pytest.mark.parametrize(

@@ -98,6 +98,16 @@ async def test_a_dismissal_repeats_the_open_message_but_not_the_refused_one(auto
     assert host.results[b"open"] is None
 
 
+async def test_a_refused_connection_fails_its_messages_and_is_not_dialled_again(
+    autojump_clock, host
+):
+    await host.start_sending(b"first", b"second")
+    await host.receive(Refusal(RefusalReason.BUSY, "details"))
+    errors = [str(error) for error in host.results.values()]
+    assert errors == ["b refused the message (busy): details"] * 2
+    assert (len(host.transport.far_ends), host.sender.open) == (1, 0)
+
+
 async def test_the_timeout_of_a_long_message_starts_at_its_last_chunk(autojump_clock, host):
     await host.start_sending(LONG)
     await trio.sleep(TIMEOUT - 1)

@@ -6,8 +6,9 @@ import random
 import pytest
 import trio
 
+from trio_gossip import open_member
 from trio_gossip.testing.kit.wire import GatedStream
-from trio_gossip_transports import Keyring, open_member
+from trio_gossip_transports import Keyring
 
 
 async def echo(question):

@@ -171,7 +171,7 @@ async def connect_and_send(network, member, *frames):
     """Open an RPC connection as a client, send ``frames``, and return the stream."""
     stream = await network.transport("liar").open_stream(member.local.address)
     await stream.send_all(CODEC.encode_frame(wire.ServiceRequest("liar", "b", 3, b"")))
-    accepted = wire.ServiceAnswer(member.local.life.to_bytes(8, "big"))
+    accepted = wire.ServiceAnswer(member.local.life.to_bytes(8, "big") + b"sd")
     assert await stream.receive_some() == CODEC.encode_frame(accepted)
     await stream.send_all(b"".join(map(CODEC.encode_frame, frames)))
     return stream
@@ -224,7 +224,7 @@ async def test_frames_for_unknown_calls_or_handlers_keep_the_connection_open(
 @pytest.mark.long
 async def test_a_caller_that_does_not_read_responses_is_disconnected(gossip_network, members):
     _, b = members
-    requests = [wire.Ask(number, "echo", bytes(10_000)) for number in range(100)]
+    requests = [wire.Ask(number, "echo", bytes(10_000)) for number in range(0, 800, 8)]
     async with trio.open_nursery() as nursery:
         nursery.start_soon(connect_and_send, gossip_network, b, *requests)
         await gossip_network.run_for(30)

@@ -132,7 +132,6 @@ class ScriptedHost:
     Attributes:
         dials: What the next dials do. The last one is repeated.
         dialled: The number of dials so far.
-        lookups: The number of times that a member was looked up by its name.
         hinted: The roles of each topic, for each time that hints were sent.
     """
 
@@ -153,7 +152,6 @@ class ScriptedHost:
         self.table = {name: _alive(name) for name in ("me", "a")}
         self.dials = [trio.sleep_forever]
         self.dialled = 0
-        self.lookups = 0
         self.hinted = []
         self.remarks = []
         self.counters = Counter()
@@ -168,7 +166,6 @@ class ScriptedHost:
         return [member for member in self.table.values() if member.is_active]
 
     def member(self, name):
-        self.lookups += 1
         return self.table.get(name)
 
     def round_trip(self, name):

@@ -1,7 +1,6 @@
 """Which topics a member of a large cluster offers and wants at their homes."""
 
 import pytest
-import trio
 from trio.testing import wait_all_tasks_blocked
 
 from trio_gossip import MemberUpdated
@@ -52,11 +51,3 @@ async def test_a_published_topic_is_wanted_only_if_there_are_readers(host, messa
     host.hub.publish("read", b"")
     await wait_all_tasks_blocked()
     assert host.hinted == [{"read": WANT}]
-
-
-async def test_frequent_changes_do_not_each_search_the_members_for_older_ones(host, messages):
-    lookups = host.lookups
-    for number in range(10):
-        messages.add(f"new{number}")
-        await trio.sleep(0.01)
-    assert host.lookups == lookups

@@ -107,7 +107,7 @@ async def test_a_member_that_never_published_leaves_without_a_gap(gossip_network
 
 
 @pytest.mark.long
-async def test_a_member_without_the_capability_gets_no_connection_until_upgraded(
+async def test_a_member_without_the_capability_gets_no_connection_until_it_has_it(
     gossip_network, monkeypatch
 ):
     async with gossip_network.clusters("new") as (new,):

@@ -22,12 +22,12 @@ class Homes(Hosts):
     """Members ``m0``, ``m1`` and so on, which rank in that order for every key.
 
     Attributes:
-        older: The members that lack the capability.
+        bare: The bare engines, which lack the capability.
     """
 
     def __init__(self, size=SMALL_CLUSTER_MAX + 1):
         super().__init__()
-        self.older, self.hurried = set(), {}
+        self.bare, self.hurried = set(), {}
         names = [f"m{number}" for number in range(size)]
         for name in names:
             self.attach(name, hints := Hints(lambda _, count: names[:count]))
@@ -36,7 +36,7 @@ class Homes(Hosts):
         self._members = {each.name: each for each in self.hosts["m0"].members()}
 
     def _find(self, name):
-        features = 0 if name in self.older else HINTS_CAPABILITY >> FEATURES_SHIFT
+        features = 0 if name in self.bare else HINTS_CAPABILITY >> FEATURES_SHIFT
         member = self._members.get(name)
         return member and attrs.evolve(member, features=features)
 

@@ -31,10 +31,10 @@ def test_other_keys_and_kinds_and_a_member_itself_are_no_match():
     assert not any(homes.hurried.values())
 
 
-@pytest.mark.parametrize(("dead", "older"), [({"m0"}, set()), ({"m0", "m1"}, {"m0", "m1"})])
-def test_a_dead_home_has_a_twin_and_an_older_member_is_no_home(dead, older):
+@pytest.mark.parametrize(("dead", "bare"), [({"m0"}, set()), ({"m0", "m1"}, {"m0", "m1"})])
+def test_a_dead_home_has_a_twin_and_a_bare_engine_is_no_home(dead, bare):
     homes = Homes()
-    homes.dead, homes.older = dead, older
+    homes.dead, homes.bare = dead, bare
     homes.hint("m5", OFFER, "news")
     homes.hint("m6", WANT, "news")
     assert {*homes.hurried["m5"]} == {"m6"}

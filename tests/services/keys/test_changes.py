@@ -1,11 +1,9 @@
 """Key changes between members: leases, members that come and go, and local failures."""
 
-import attrs
 import pytest
 
 from tests.services.keys.world import INSTALL, LIST, NEW, OLD, OTHER, REMOVE, KeyWorld, id_of
 from trio_gossip import KeyChangeError
-from trio_gossip.codec._services import FEATURES_SHIFT, KEY_WARNINGS_CAPABILITY
 from trio_gossip.services._keys.coordinator import CHECK_SECONDS
 from trio_gossip.services._keys.participant import KeyParticipant
 from trio_gossip.services._keys.service import Keys
@@ -104,15 +102,12 @@ def test_a_coordinator_that_has_ceased_to_be_active_still_finishes_its_change():
     assert list(world.report(token).answers) == ["b", "c"]
 
 
-def test_a_warning_goes_only_to_the_member_that_can_read_it():
+def test_a_warning_reaches_the_member_that_asks():
     world = KeyWorld()
     world.rings["a"].warning = lambda: "no key file"
     world.attach("a", Keys(world.rings["a"]))
-    a, b, c = world.hosts["a"].members()
-    newer_b = attrs.evolve(b, features=KEY_WARNINGS_CAPABILITY >> FEATURES_SHIFT)
-    world.hosts["a"].members = lambda: (a, newer_b, c)
     assert world.run("b", LIST).answers["a"].warning == "no key file"
-    assert world.run("c", LIST).answers["a"].warning == ""
+    assert world.run("b", LIST).answers["c"].warning == ""
 
 
 @pytest.mark.parametrize("phase", [KeyPhase.DO, KeyPhase.RELEASE])

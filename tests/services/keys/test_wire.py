@@ -8,7 +8,6 @@ from hypothesis import strategies as st
 from tests.services.keys.world import KeyWorld
 from trio_gossip.codec import DecodeError
 from trio_gossip.services._keys.report import KeyAnswer
-from trio_gossip.services._keys.service import Keys
 from trio_gossip.services._keys.wire import (
     ERROR_TEXT_MAX,
     IDS_MAX,
@@ -121,12 +120,3 @@ def test_a_malformed_request_is_rejected(at, value):
 def test_a_malformed_response_is_rejected(items):
     with pytest.raises(DecodeError):
         decode_answer_untrusted(dumps(items))
-
-
-def test_a_member_that_may_reject_a_warning_is_sent_none():
-    world = KeyWorld()  # its members announce no capability
-    world.rings["a"].warning = lambda: "not saved"
-    world.attach("a", Keys(world.rings["a"]))
-    request = encode_request(KeyRequest(KeyOperation.LIST, KeyPhase.CHECK))
-    ids = world.rings["a"].ids()
-    assert world.services["a"].answer_untrusted(request, "b") == dumps([1, "", *ids])

@@ -14,7 +14,7 @@ class Peers(Hosts):
     """Members that all run the presence service.
 
     Attributes:
-        hides_lives: If true, members have no ``life``, as when an older version relayed them.
+        hides_lives: If true, members have no ``life``, as when a claim had no room for it.
     """
 
     def __init__(self, *names):

@@ -5,7 +5,7 @@ from collections import Counter
 from tests.runtime.raw_streams import encoded, frames_in
 from trio_gossip.codec.messages import ServiceAnswer
 from trio_gossip.services._rpc.caller import Caller
-from trio_gossip.services._rpc.channel import DEPTH_SHIFT, STREAMS_MARK, encode_life
+from trio_gossip.services._rpc.channel import DEPTH_SHIFT, encode_life
 from trio_gossip.services._rpc.responder import Responder
 from trio_gossip.services._rpc.slots import Handler, Slots
 
@@ -40,8 +40,8 @@ class Client(Caller):
         self.results = {}
         super().__init__("b", 1, payload_max, self.counted.append)
 
-    def accept(self, mark=STREAMS_MARK):
-        feed(self, ServiceAnswer(encode_life(1) + mark))
+    def accept(self):
+        feed(self, ServiceAnswer(encode_life(1)))
         return self
 
     def ask(self, number, payload=b"", **options):
@@ -74,7 +74,6 @@ class Server(Responder):
     def __init__(self, slots):
         super().__init__(slots, "a", 1)
         slots.connections[self] = None
-        self.marks_streams = True
         self.started = {}
         self.cancelled = []
 

@@ -1,4 +1,4 @@
-"""The client end of a connection, with servers that are correct, older or faulty."""
+"""The client end of a connection, with servers that are correct or faulty."""
 
 import operator
 
@@ -18,12 +18,6 @@ def open_stream(client):
     inlet = Inlet(operator.call, PAYLOAD_MAX)
     client.ask(STREAM_BIT, inlet=inlet)
     return inlet
-
-
-def test_a_member_without_streams_still_gets_plain_calls():
-    client = Client().accept(mark=b"")
-    client.ask(8)
-    assert sent(client) == [Ask(8, "work", b"")]
 
 
 def test_a_callback_may_cancel_another_call_of_a_lost_connection():

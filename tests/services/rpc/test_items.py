@@ -6,12 +6,12 @@ from collections import Counter, deque
 
 import pytest
 
-from trio_gossip import AnswerError, GossipError, QuestionRefusedError
+from trio_gossip import AnswerError, GossipError
 from trio_gossip._model.failures import Outcome
 from trio_gossip.codec import DecodeError
 from trio_gossip.codec.messages import Answer, ServiceAnswer
 from trio_gossip.services._rpc.caller import Caller
-from trio_gossip.services._rpc.channel import RETURNS, STREAM_BIT, STREAMS_MARK, YIELDS
+from trio_gossip.services._rpc.channel import RETURNS, STREAM_BIT, YIELDS
 from trio_gossip.services._rpc.items import STREAM_WINDOW_BYTES as WINDOW
 from trio_gossip.services._rpc.items import Inlet
 from trio_gossip.services._rpc.responder import Responder
@@ -88,15 +88,15 @@ class Server(Responder):
 
 
 class Link:
-    def __init__(self, mark=STREAMS_MARK):
+    def __init__(self):
         self.counters, self.streams, self.posted = Counter(), {}, deque()
         self.slots = Slots(ITEM_MAX, lambda name: self.counters.update([name]))
         self.slots.by_name = {"items": Handler(id, SLOTS, is_stream=True), "plain": Handler(id, 1)}
         self.caller = Caller("b", 0, ITEM_MAX, self.slots.increment)
         self.server = Server(self.slots, "a", 0)
-        self.server.link, self.server.marks_streams = self, bool(mark)
+        self.server.link = self
         self.slots.connections[self.server] = None
-        self.server.send(ServiceAnswer(bytes(8) + mark))
+        self.server.send(ServiceAnswer(bytes(8)))
         self.wires = {self.caller: b"", self.server: b""}
         self.number = 1 << 16
 
@@ -228,16 +228,6 @@ def test_a_handler_of_the_wrong_kind_is_not_started(claim):
     for error, text in ((stream.result, RETURNS), (link.ask("items"), YIELDS)):
         assert (str(error), error.reason) == (f"b: {text}", "unsupported")
     finish_and_check(link)
-
-
-def test_an_older_member_never_gets_the_request():
-    link = Link(mark=b"")
-    stream = link.open("plain")
-    link.settle()
-    assert stream.result.reason == "unsupported"
-    with pytest.raises(QuestionRefusedError, match="no streaming calls"):
-        link.open("plain")
-    assert link.counters == {"ask_refused": 2}
 
 
 def test_a_burst_of_items_crosses_to_the_member_once():

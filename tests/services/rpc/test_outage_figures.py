@@ -39,14 +39,6 @@ def test_unanswered_calls_are_an_outage_unless_open_ones_explain_them(
     assert row_of(figures_after(outcome, *open_calls))["is_unanswered"] is is_outage
 
 
-@pytest.mark.parametrize(("outcome", "is_outage"), [("answered", False), ("raised", True)])
-def test_only_a_call_without_an_error_at_an_older_process_disproves_an_outage(outcome, is_outage):
-    older = CallTally("made")
-    older.record("work", outcome, 0.01, NOW)
-    without_details = [each._replace(details=None) for each in older.figures((), NOW)]
-    assert row_of(figures_after("refused"), without_details)["is_unanswered"] is is_outage
-
-
 @pytest.mark.parametrize(
     ("outcome", "member", "has_winner", "failing"),
     [

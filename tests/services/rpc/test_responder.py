@@ -125,8 +125,8 @@ def test_a_refused_request_does_not_start(server):
     assert server.is_idle
 
 
-def test_any_call_number_of_a_caller_without_streams_is_a_plain_call(server):
-    server.marks_streams = False
+def test_any_call_number_on_a_connection_without_flags_is_a_plain_call(server):
+    server.has_flags = False
     feed(server, Ask(STREAM_BIT, "work", b""))
     assert list(server.started) == [STREAM_BIT]
 

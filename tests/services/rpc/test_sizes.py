@@ -24,7 +24,6 @@ class Echo(Responder):
         slots.by_name = {"work": Handler(print, 1, is_stream=is_stream)}
         super().__init__(slots, "a", 1)
         slots.connections[self] = None
-        self.marks_streams = True
         self.call = None
 
     def start(self, call, request):

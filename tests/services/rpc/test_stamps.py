@@ -12,14 +12,13 @@ from trio_gossip import PeerUnreachableError, QuestionRefusedError
 from trio_gossip._model.failures import Outcome
 from trio_gossip.codec import DecodeError
 from trio_gossip.codec.messages import Answer, Ask, Piece
-from trio_gossip.services._rpc.channel import STAMPS_MARK, STREAM_BIT, STREAMS_MARK, TRANSFERS_MAX
+from trio_gossip.services._rpc.channel import STREAM_BIT, TRANSFERS_MAX
 from trio_gossip.services._rpc.items import Inlet
 from trio_gossip.services._rpc.lateness import Stamp, Verdict
 from trio_gossip.services._rpc.responder import STAMPS_MAX
 from trio_gossip.services._rpc.slots import Handler
 from trio_gossip.services._rpc.stamps import STAMPS_PER_FRAME, StampFrame, pack_stamp
 
-MARKS = STREAMS_MARK + STAMPS_MARK
 LONG = bytes(17_000)
 
 
@@ -65,12 +64,12 @@ def roomy_slots():
 class Link:
     """Both ends. Call 1 is open, so that no other call is alone."""
 
-    def __init__(self, marks=MARKS, slots=None):
+    def __init__(self, *, is_accepted=True, slots=None):
         self.slots = slots or roomy_slots()
         self.client = StampingClient()
         self.server = JudgingServer(self.slots)
-        if marks:
-            self.client.accept(marks)
+        if is_accepted:
+            self.client.accept()
         self.ask(1)
 
     def ask(self, number, payload=b"", *, timeout=8, claim=None, context=None):
@@ -131,14 +130,13 @@ def test_a_deferred_nested_call_loses_its_stamp(link):
     assert not link.server._stamps
 
 
-@pytest.mark.parametrize(("marks", "stamp"), [(MARKS, Stamp(100, 108)), (STREAMS_MARK, None)])
-def test_calls_before_and_after_the_acceptance_are_stamped_if_the_server_asks(marks, stamp):
-    link = Link(marks=None)
+def test_calls_before_and_after_the_acceptance_are_stamped():
+    link = Link(is_accepted=False)
     link.ask(STREAM_BIT)
     link.ask(4)
-    link.client.accept(marks)
+    link.client.accept()
     link.ask(8)
-    assert [link.stamp_of(number) for number in (STREAM_BIT, 4, 8)] == [stamp] * 3
+    assert [link.stamp_of(number) for number in (STREAM_BIT, 4, 8)] == [Stamp(100, 108)] * 3
 
 
 @pytest.mark.long
@@ -268,7 +266,7 @@ class RandomLink(Link):
     """One connection of a random history, with what its caller awaits and its handlers got."""
 
     def __init__(self, slots):
-        super().__init__(marks=None, slots=slots)
+        super().__init__(is_accepted=False, slots=slots)
         self.awaited = {1: (b"", b"")}
         self.runs = {}
 
@@ -333,7 +331,7 @@ def test_every_call_ends_and_no_handler_runs_twice(gossip_seed, drift, connectio
         action = rng.randrange(12)
         if step == 20:
             for each in links:
-                each.client.accept(MARKS)
+                each.client.accept()
         elif action < 4:
             link.ask_randomly(step, rng)
         elif action < 8:

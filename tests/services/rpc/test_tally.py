@@ -2,12 +2,7 @@
 
 import pytest
 
-from trio_gossip.services._rpc.figures import (
-    call_table,
-    decode_figures,
-    encode_figures,
-    encode_without_details,
-)
+from trio_gossip.services._rpc.figures import call_table, decode_figures, encode_figures
 from trio_gossip.services._rpc.tally import FAILING_MEMBERS_MAX, NAMES_MAX, CallTally
 
 
@@ -123,6 +118,3 @@ def test_unanswered_calls_of_workers_add_up_unless_any_has_an_answer():
 
     answered = tally_of(now=990.0, answered=1)
     assert not rows(*workers, answered)[0]["is_failing"]
-    parts = [("new", list(tally.figures([], 1000.0))) for tally in workers]
-    old = decode_figures(encode_without_details(list(answered.figures([], 1000.0))))
-    assert not call_table([*parts, ("old", old)])["calls"][0]["is_failing"]
