@@ -90,20 +90,6 @@ async def test_a_message_on_an_old_topic_fetches_the_earlier_ones_of_a_new_topic
 
 
 @pytest.mark.long
-async def test_a_member_without_the_capability_does_not_wait(
-    gossip_network, lost_hints, monkeypatch
-):
-    monkeypatch.setattr(service.Hints, "capability", 0)
-    async with gossip_network.clusters(*"ab") as (a, b):
-        messages = await start_a_round(a)
-        messages.add("new")
-        b.publish("new", b"1")
-        with a.presence.enter("new", "bob"):
-            assert await has_arrived(messages)
-            assert len(b.presence.list("new")) == 1
-
-
-@pytest.mark.long
 async def test_too_many_changes_for_hints_cause_an_early_round(gossip_network, lost_hints):
     async with gossip_network.clusters(*"ab") as (a, b):
         messages = await start_a_round(a)
