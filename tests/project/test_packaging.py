@@ -21,7 +21,6 @@ import pytest
 import trio_gossip
 from tests.lowest import lowest_constraints, requirements_of
 from tests.project.files import ROOT, project_files
-from trio_gossip._moved import MOVED
 from trio_gossip._util.version import VERSION
 
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
@@ -123,7 +122,7 @@ def test_the_pyinstaller_hook_collects_the_wheels_data_and_lazy_modules(built: B
     assert any(target.endswith(".dist-info") for _, target in hook["datas"])
 
     lazy = {f"trio_gossip.{name}" for name in trio_gossip._MODULES}
-    assert {*lazy, *filter(None, MOVED.values()), "tzdata"} <= {*hook["hiddenimports"]}
+    assert {*lazy, "tzdata"} <= {*hook["hiddenimports"]}
     assert not any(re.match(r"\w+\.(cli|contrib|testing)\b", it) for it in hook["hiddenimports"])
 
 

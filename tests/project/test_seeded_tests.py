@@ -37,7 +37,7 @@ def test_seeded_tests_get_their_seeds_from_the_mark_history():
         if path.relative_to(ROOT).as_posix() not in FIXED
         for name in unreached(path.read_text())
     ]
-    assert not found, "use the mark history; see 'Random histories' in CONTRIBUTING.md"
+    assert not found, "use the mark history; see 'Random histories' in tests/README.md"
 
 
 # These are not in the decorator, where the check above would take them for real.
