@@ -94,9 +94,10 @@ def test_a_job_that_has_run_once_on_0_18_is_not_repeated(pair):
     assert not pair["new"]("run_once", "migrate")
 
 
-def test_0_18_tells_when_a_job_has_last_succeeded(pair):
-    assert pair["old"]("run_once", "import")
-    pair["new"]("wait_for_status", "import", "last_success")
+def test_0_18_tells_the_schedule_of_a_job_in_words(pair):
+    """The words are among the details that it omits from its records without the flag 8."""
+    pair["old"]("add_hourly", "backup")
+    pair["new"]("wait_for_status", "backup", "schedule")
 
 
 # -- the period in a job's row ----------------------------------------------------------
@@ -120,19 +121,18 @@ def test_0_18_takes_over_a_period_that_began_before_its_own_offer(start):
 # -- the hash 0 that leads each sheet ---------------------------------------------------
 
 
-@in_each_direction
-def test_a_deletion_that_is_days_old_reaches_a_member_that_has_missed_it(start, names):
-    members = {name: start(name, push_pull_interval=1.0) for name in names}
-    deleter, holder = members.values()
-    holder("write", "deleted")
-    holder("write", "kept")
-    deleter("write", "deleted")
-    deleter("delete", "deleted")
-    for each in (deleter, holder):
+def test_0_18_accepts_a_deletion_that_is_days_old(start):
+    old = start("old", push_pull_interval=1.0)
+    new = start("new", push_pull_interval=1.0)
+    old("write", "deleted")
+    old("write", "kept")
+    new("write", "deleted")
+    new("delete", "deleted")
+    for each in (old, new):
         each("advance_clock", 3 * 24 * HOUR)
 
-    connect(**members)
-    for each in (deleter, holder):
+    connect(old, new)
+    for each in (old, new):
         each("wait_for_keys", ["kept"])
 
 

@@ -6,7 +6,6 @@ import pickle
 import random
 from contextlib import suppress
 from functools import wraps
-from itertools import product
 from types import SimpleNamespace
 
 import pytest
@@ -337,10 +336,12 @@ def test_workers_of_the_previous_release_reach_ours_and_back(options, start_work
     for sender, channel in zip(workers, reversed(channels), strict=True):
         sender.run("meet", 3)
         sender.run("add", "g", channel)
-    for number, (sender, padding) in enumerate(product(workers, [0, 1_000_000])):
-        sender.run("group_send", "g", number, padding)
+    for number, sender in enumerate(workers):
+        sender.run("group_send", "g", number)
+        sender.run("group_send", "g", number, 1_000_000)  # travels in parts
         for worker, channel in zip(workers, channels, strict=True):
             worker.run("wait", channel, number)
+            worker.run("wait", channel, (number, 1_000_000, 125_000))
     for worker in workers:
         assert worker.run("counters") == {}
 
