@@ -14,7 +14,7 @@ from tests.api.scraping import registered, samples, troubles
 from tests.compatibility.versions import CURRENT
 from tests.project.files import ROOT
 from tests.transports.tls_helpers import over
-from trio_gossip import Cluster, Config, LocalProtocolError, open_cluster
+from trio_gossip import Cluster, Config, LocalProtocolError, open_cluster, start_member
 from trio_gossip.metrics import PREFIX, ClusterCollector
 from trio_gossip_transports import (
     EncryptedTransport,
@@ -22,7 +22,6 @@ from trio_gossip_transports import (
     Keyring,
     MemoryNetwork,
     open_socket_transport,
-    start_member,
 )
 
 
