@@ -260,13 +260,11 @@ def short_lived(name):
 
 
 STEADILY_UNANSWERED = counter("calls_unanswered", "web", "0+5x20")
-ANSWERS_OF_AN_OLD_MEMBER = counter("calls", "old", "0+5x20", 'outcome="answered"')
 OLD_ANSWERS = counter("calls_responded", "web", "7x20")
 
 COUNTERS = {
     "replaced workers get no answer": (short_lived("calls_unanswered"), True),
     "replaced workers get answers": ([STEADILY_UNANSWERED, *short_lived("calls_responded")], False),
-    "a member of 0.8 gets answers": ([STEADILY_UNANSWERED, ANSWERS_OF_AN_OLD_MEMBER], False),
     "the answers are old": ([STEADILY_UNANSWERED, OLD_ANSWERS], True),
     "the unanswered calls are old": ([counter("calls_unanswered", "web", "50x20")], False),
     "too few are unanswered": ([counter("calls_unanswered", "web", "0+0.4x20")], False),

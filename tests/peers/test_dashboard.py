@@ -241,18 +241,3 @@ async def test_a_member_without_keys_is_not_encrypted(tmp_path):
 async def test_a_network_in_memory_is_a_private_transport(tmp_path):
     async with MemoryNetwork().transport("a") as transport:
         await check_encryption_of(transport, tmp_path, "private transport")
-
-
-@pytest.mark.parametrize(
-    ("series", "text"),
-    [
-        ({}, "no keys or TLS"),
-        ({'keys{member="a"}': "2"}, "has keys or TLS"),
-        (
-            {'certificate_expiry_timestamp_seconds{member="a",certificate="ca"}': "9"},
-            "has keys or TLS",
-        ),
-    ],
-)
-def test_a_member_before_version_0_9_is_never_called_encrypted(tmp_path, series, text):
-    check_encryption(tmp_path, {'keys{member="a"}': "0"} | series, text)
