@@ -8,10 +8,16 @@ import pytest
 from tests.needs import need
 from tests.system_programs import find_browser
 from tests.testing.page.browser import Browser
+from trio_gossip._control.page_token import PageToken
 
 PROGRAM = find_browser()
 TOKEN = "a secret of some length"
 HERE = {"host": "localhost:7980"}
+
+
+def with_token(page):
+    """Return the link that opens a page of this user."""
+    return f"{page}?token={PageToken.load().text}"
 
 
 async def ask(app, path, *, headers=HERE):

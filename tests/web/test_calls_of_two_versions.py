@@ -13,6 +13,7 @@ import pytest
 from tests.compatibility.mixed import PATIENCE, lasting_port
 from tests.compatibility.versions import importing_from, unpack
 from tests.project.files import ROOT
+from tests.web.live_page import TOKEN
 
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
 
@@ -36,24 +37,30 @@ with trio_gossip.start_member(name, "127.0.0.1:0", http=http) as member:
 
 
 @contextmanager
-def worker(name, code, http):
+def worker(name, code, http, token=TOKEN):
     with subprocess.Popen(
         [sys.executable, "-c", PROGRAM, name, http],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
         text=True,
-        env=os.environ | importing_from(code) | {"TRIO_GOSSIP_HTTP_TOKEN": ""},
+        env=os.environ | importing_from(code) | {"TRIO_GOSSIP_HTTP_TOKEN": token},
     ) as process:
-        assert process.stdout.readline().startswith(str(code))
-        yield
+        assert any(line.startswith(str(code)) for line in process.stdout)
+        yield process
+
+
+def get_calls(http, token):
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    opener.addheaders = [("Authorization", f"Bearer {token}")]
+    with opener.open(f"http://{http}/calls", timeout=PATIENCE) as response:
+        return json.load(response)
 
 
 def table_of_two_workers(http):
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     deadline = time.monotonic() + PATIENCE
     while True:
-        with opener.open(f"http://{http}/calls", timeout=PATIENCE) as response:
-            table = json.load(response)
+        table = get_calls(http, TOKEN)
         if len(table["workers"]) == 2:
             return table
         assert time.monotonic() < deadline, table
@@ -71,6 +78,13 @@ def test_either_version_serves_the_figures_of_both(names, tmp_path):
     assert [row["is_failing"] for row in table["calls"]] == [False, False]
     for row in table["calls"]:
         assert sum(period["calls"] for period in row["history"]) == 2
+
+
+def test_an_old_worker_without_a_token_gets_no_figures_and_the_new_one_says_why(tmp_path):
+    http = f"127.0.0.1:{lasting_port()}"
+    with worker("old", unpack(tmp_path), http, ""), worker("new", ROOT, http, "") as new:
+        assert "need the same TRIO_GOSSIP_HTTP_TOKEN" in new.stdout.readline()
+        assert get_calls(http, "")["workers"] == ["old"]
 
 
 def test_an_old_worker_shows_the_unfit_responses_of_a_new_one(tmp_path):

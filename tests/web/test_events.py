@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 import trio
 
-from tests.web.live_page import ask, browser, shows
+from tests.web.live_page import ask, browser, shows, with_token
 from trio_gossip import Config, ContactLost, Lagged, MessageReceived, serve_cluster
 from trio_gossip.web import serve_page
 from trio_gossip.web._app import Site
@@ -146,7 +146,7 @@ def test_a_payload_that_is_too_large_to_keep_is_still_streamed_whole():
 @pytest.mark.sockets
 async def test_the_page_shows_senders_and_sizes_and_keeps_a_join_in_view(browser):
     def open_page(address):
-        browser.visit(address)
+        browser.visit(with_token(address))
         shows(browser, "live", "#link")
 
     def check_cards():

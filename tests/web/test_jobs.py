@@ -14,7 +14,7 @@ from prometheus_client import generate_latest
 
 from tests.api.scraping import registered, samples
 from tests.testing.page.browser import Browser
-from tests.web.live_page import PROGRAM, ask, shows
+from tests.web.live_page import PROGRAM, ask, shows, with_token
 from trio_gossip import JobFailedError, open_member
 from trio_gossip.web import serve_page
 from trio_gossip.web._app import Site
@@ -120,7 +120,7 @@ async def test_the_page_follows_jobs_and_shows_their_keys_and_errors_as_text(
                 await gossip_network.run_for(15)
                 clock = trio.lowlevel.current_clock()
                 clock.autojump_threshold, clock.rate = float("inf"), 1.0  # the browser is real
-                await trio.to_thread.run_sync(browser.visit, page)
+                await trio.to_thread.run_sync(browser.visit, with_token(page))
                 counts = "1 waiting, 1 running, 1 scheduled, 1 done, 1 unoffered, 1 failing"
                 await shown(counts, "#job-counts")
                 await shown("At 03:00 every day (Asia/Tokyo)", "#job-rows")

@@ -10,8 +10,9 @@ import trio
 from tests.cli.processes import PATIENCE, agent, run
 from tests.compatibility.versions import CURRENT
 from tests.kernel import HAS_IPV6
-from tests.web.live_page import HERE, TOKEN, ask, browser, shows
+from tests.web.live_page import TOKEN, ask, browser, shows, with_token
 from trio_gossip import Config, ContactLost, open_member, serve_cluster
+from trio_gossip._control.page_token import PageToken
 from trio_gossip._model.addresses import Address
 from trio_gossip._util.white_space import to_white_space
 from trio_gossip.web import serve_page
@@ -26,7 +27,7 @@ __all__ = ["browser"]  # a fixture
 @pytest.mark.long
 async def test_the_api_serves_members_state_explanations_and_metrics(gossip_network):
     async with gossip_network.clusters("a", "b", "c", tags={"role": "<b>"}) as (a, _, _):
-        app = AccessGuard(Site(a, "shop").app, "", 7980)
+        app = Site(a, "shop").app
         a.state.set("load", b"1")
         a.shared.set("leader", b"<i>")
         await gossip_network.run_for(5)
@@ -56,7 +57,7 @@ async def test_the_api_serves_members_state_explanations_and_metrics(gossip_netw
 @pytest.mark.long
 async def test_a_member_that_is_cut_off_is_alive_and_not_ready(gossip_network):
     async with gossip_network.clusters("a", "b", "c") as (a, _, _):
-        app = AccessGuard(Site(a, "").app, "", 7980)
+        app = Site(a, "").app
         assert [(await ask(app, path))[0] for path in ("/livez", "/readyz")] == [200, 200]
         gossip_network.partition({"a"}, {"b", "c"})
         await gossip_network.run_for(60)
@@ -117,26 +118,16 @@ async def test_both_forms_of_readyz_pass_on_a_lone_referee(gossip_network):
         assert was_isolated
 
 
-async def test_cross_origin_and_dns_rebinding_requests_are_rejected(gossip_network):
+async def test_the_page_loads_nothing_from_other_sites(gossip_network):
     async with gossip_network.clusters("a") as (a,):
-        app = AccessGuard(Site(a, "").app, "", 7980)
-        for host in ("127.0.0.1:1", "[::1]:7980", "localhost"):
-            assert (await ask(app, "/members", headers={"host": host}))[0] == 200
-        # DNS rebinding: a foreign host name that resolves to 127.0.0.1.
-        for host in ("evil.example:7980", "", "[::1"):
-            assert (await ask(app, "/members", headers={"host": host}))[0] == 421
-        foreign = HERE | {"origin": "http://evil.example"}
-        assert (await ask(app, "/members", headers=foreign))[0] == 403
-        ours = HERE | {"origin": "http://localhost:7980"}
-        assert (await ask(app, "/members", headers=ours))[0] == 200
-        policy = (await ask(app, "/"))[1]["content-security-policy"]
+        policy = (await ask(Site(a, "").app, "/"))[1]["content-security-policy"]
         assert "default-src 'none'" in policy
         assert "unsafe" not in policy
 
 
 async def test_other_machines_need_the_token(gossip_network):
     async with gossip_network.clusters("a") as (a,):
-        app = AccessGuard(Site(a, "").app, TOKEN, 7980)
+        app = AccessGuard(Site(a, "").app, PageToken(TOKEN), 7980)
         there = {"host": "10.0.0.1:7980"}
 
         async def status(path="/members", **headers):
@@ -159,7 +150,7 @@ async def test_a_token_link_sets_a_cookie_and_redirects_without_the_token(gossip
             """Log in with a token; return the cookie that a browser would keep, and the redirect
             target.
             """
-            app = AccessGuard(Site(a, "").app, token, port)
+            app = AccessGuard(Site(a, "").app, PageToken(token), port)
             assert (await ask(app, path, headers=there | {"authorization": f"Bearer {token}"}))[
                 0
             ] == 200
@@ -306,7 +297,7 @@ def test_the_agent_rejects_a_host_name_or_a_public_address_without_a_token(addre
 @pytest.mark.parametrize("token", [TOKEN, "#a$BC%DEF%${g}0123456789"])
 def test_the_token_is_cleaned_like_any_variable(monkeypatch, form, token):
     monkeypatch.setenv("TRIO_GOSSIP_HTTP_TOKEN", form.format(token))
-    assert Web(Address("::", 0))._token == token
+    assert Web(Address("::", 0))._token.text == token
 
 
 @pytest.mark.parametrize("text", ["${TRIO_GOSSIP_HTTP_TOKEN}", "$(cat http-token)", f"{TOKEN} # a"])
@@ -334,7 +325,7 @@ async def test_the_page_shows_joins_failures_and_agent_outages(browser):
     hostile = "<img src=x onerror=alert(1)>"
     async with agent("a", "--no-control", "--http", "127.0.0.1:0", "--cluster", "shop") as (a, at):
         page = json.loads(a.lines[0])["http"]
-        await trio.to_thread.run_sync(browser.visit, page)
+        await trio.to_thread.run_sync(browser.visit, with_token(page))
 
         async def shown(text, selector="main"):
             return await trio.to_thread.run_sync(shows, browser, text, selector)
@@ -389,7 +380,7 @@ async def test_the_page_shows_left_members_tag_filters_and_isolation(browser, mo
             await members[-1].join([members[0].local.address])
         await members[2].leave()
         async with serve_page(members[0], "127.0.0.1:0") as page:
-            await trio.to_thread.run_sync(browser.visit, page)
+            await trio.to_thread.run_sync(browser.visit, with_token(page))
             await shown("left since ", "#rows")
             await shown("it left gracefully", "#rows")
             names = "[...document.querySelectorAll('td:first-child button')].map(b => b.innerText)"

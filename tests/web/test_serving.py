@@ -10,6 +10,7 @@ import pytest
 import trio
 
 from trio_gossip import open_member, start_member
+from trio_gossip._control.page_token import PageToken
 from trio_gossip.web import serve_page
 from trio_gossip.web._serve import BIND_RETRY_SECONDS
 
@@ -17,10 +18,11 @@ HERE = "127.0.0.1:0"
 
 
 async def read(page, path):
-    """Fetch ``path`` from the page's server, as a browser would."""
+    """Fetch ``path`` from the page's server, with this user's token."""
     host, port = page.split("/")[2].split(":")
     async with await trio.open_tcp_stream(host, int(port)) as stream:
-        await stream.send_all(f"GET /{path} HTTP/1.1\r\nHost: {host}\r\n\r\n".encode())
+        headers = f"Host: {host}\r\nAuthorization: Bearer {PageToken.load().text}"
+        await stream.send_all(f"GET /{path} HTTP/1.1\r\n{headers}\r\n\r\n".encode())
         head, _, body = b"".join([bytes(part) async for part in stream]).partition(b"\r\n\r\n")
     assert head.startswith(b"HTTP/1.1 200 ")
     return json.loads(body)

@@ -7,11 +7,10 @@ import pytest
 import trio
 
 from tests.bootstrap.options import tls
-from tests.web.live_page import TOKEN, ask, browser, shows  # noqa: F401 - browser is a fixture
+from tests.web.live_page import ask, browser, shows, with_token  # noqa: F401 - browser is a fixture
 from trio_gossip import GossipError, QuestionRefusedError, open_member
 from trio_gossip.web import serve_page
 from trio_gossip.web._app import Site
-from trio_gossip.web._auth import AccessGuard
 from trio_gossip.web._reports import TOPICS_LISTED
 from trio_gossip.web._workers import Identity, Workers
 from trio_gossip_transports import Keyring
@@ -23,14 +22,6 @@ KEY = "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY="
 
 async def get(cluster, path):
     return json.loads((await ask(Site(cluster, "").app, path))[2])
-
-
-@pytest.mark.parametrize("path", ["/status", "/data", "/calls"])
-async def test_the_routes_need_the_token(gossip_network, path):
-    async with gossip_network.clusters("a") as (a,):
-        app = AccessGuard(Site(a, "").app, TOKEN, 7980)
-        assert (await ask(app, path))[0] == 401
-        assert (await ask(app, path, headers={"authorization": f"Bearer {TOKEN}"}))[0] == 200
 
 
 async def test_data_has_the_sizes_of_maps_but_no_key_or_value(gossip_network):
@@ -126,7 +117,7 @@ async def open_page(driver, cluster):
     clock = trio.lowlevel.current_clock()
     clock.autojump_threshold, clock.rate = float("inf"), 1.0  # the browser is real
     async with serve_page(cluster, HERE) as address:
-        await trio.to_thread.run_sync(driver.visit, address)
+        await trio.to_thread.run_sync(driver.visit, with_token(address))
         page = Page(driver)
         await page.shows("live", "#link")
         yield page

@@ -58,7 +58,7 @@ async def wait_for(http, expected):
 
 
 def request_of(claim, token=TOKEN):
-    proof = Workers(Identity("", ""), token)._proof(b"worker", claim)
+    proof = Workers(Identity("", ""), token.encode())._proof(b"worker", claim)
     return _workers._REQUEST % (claim, proof)
 
 
