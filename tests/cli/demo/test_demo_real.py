@@ -11,8 +11,8 @@ from contextlib import suppress
 import pytest
 import trio
 
-from tests.cli.processes import PATIENCE, environment, run_to_end, running
-from trio_gossip.cli.demo.demo import Children
+from tests.cli.processes import ANY_PORT, PATIENCE, agent, environment, run_to_end, running
+from trio_gossip.cli.demo.demo import Children, EventReorderBuffer
 from trio_gossip.cli.demo.phases import ENDED
 
 pytestmark = pytest.mark.sockets
@@ -54,6 +54,27 @@ async def test_a_deliberate_kill_is_not_reported_as_an_agent_exit():
         assert ENDED not in events
         children.terminate("asked to leave")
     assert events.count(ENDED) == 1
+
+
+@pytest.mark.long
+async def test_the_agents_stay_apart_from_the_other_members_of_their_user(monkeypatch, tmp_path):
+    lines = EventReorderBuffer()
+    async with agent("mine", "--no-control") as (mine, address), trio.open_nursery() as nursery:
+        with monkeypatch.context() as patch:
+            patch.setenv("TRIO_GOSSIP_JOIN", address)
+            patch.setenv("TRIO_GOSSIP_STORE", str(tmp_path / "store"))
+            children = Children(nursery, "local", lines.add)
+            await children.start("node-1")
+        with trio.fail_after(PATIENCE):
+            started = (await lines.receive()).event
+        assert not started.get("control")
+        async with running("agent", "--bind", ANY_PORT, "--join", started["address"]) as stray:
+            assert await stray.end() == 2
+            await stray.error_line(b"cannot be joined")
+        children.terminate("node-1")
+        mine.process.terminate()
+        assert "node-1" not in str(await mine.rest())
+    assert not list(tmp_path.iterdir())
 
 
 STARTS_ONE_AND_DIES = """
