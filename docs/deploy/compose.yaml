@@ -1,4 +1,4 @@
-# Three members on one host. Traffic is unencrypted, since only these containers share the network.
+# Three members on one host.
 name: gossip
 
 x-member: &member
@@ -10,6 +10,7 @@ x-member: &member
   environment:
     TRIO_GOSSIP_BIND: 0.0.0.0:7946
     TRIO_GOSSIP_JOIN: a:7946 b:7946 c:7946
+    TRIO_GOSSIP_KEY: ${TRIO_GOSSIP_KEY:?a key from trio-gossip keygen}
     TRIO_GOSSIP_HTTP: 0.0.0.0:7980
     TRIO_GOSSIP_HTTP_TOKEN: ${TRIO_GOSSIP_HTTP_TOKEN:?a secret of 16 characters or more}
   healthcheck:

@@ -4,7 +4,7 @@ import trio
 
 from trio_gossip import open_member
 
-OFFICES = ["a", "b", "c"]
+OFFICES = ["a", "b", "c"]  # real hosts also need a key, in TRIO_GOSSIP_KEY
 
 
 class Office:
@@ -14,7 +14,7 @@ class Office:
         self.sold = {}  # the number of sold seats, for each show that this member has served
 
     async def run(self, name):
-        async with open_member(name, join=OFFICES, tags={"role": "office"}) as cluster:
+        async with open_member(name, join=OFFICES, tags={"role": "office"}, env=True) as cluster:
             cluster.answers_json("sell")(self.sell)
             await trio.sleep_forever()
 

@@ -13,7 +13,6 @@ def tls_member(name, join=()):
         tls_cert=f"{name}.pem",
         tls_key=f"{name}.key",
         tls_ca="ca.pem",
-        tls_packets=True,
     )
 
 

@@ -1,4 +1,7 @@
-"""A FastAPI application for several hosts, which join through the seeds 10.0.0.2 and 10.0.0.3."""
+"""A FastAPI application for several hosts, which join through the seeds 10.0.0.2 and 10.0.0.3.
+
+Give every host the same key, in TRIO_GOSSIP_KEY.
+"""
 
 import os
 import socket
@@ -13,7 +16,7 @@ from trio_gossip import open_member
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     name = f"{socket.gethostname()}-{os.getpid()}"  # unique for each worker process
-    async with open_member(name, join=["10.0.0.2", "10.0.0.3"]) as cluster:
+    async with open_member(name, join=["10.0.0.2", "10.0.0.3"], env=True) as cluster:
         app.state.cluster = cluster
         yield
 

@@ -18,9 +18,14 @@ def is_healthy(compose):
     return set(inspect(compose, ".State.Health.Status")) == {"healthy"}
 
 
+def write_secrets(folder):
+    key = sh("docker run --rm trio-gossip keygen")
+    (folder / ".env").write_text(f"TRIO_GOSSIP_HTTP_TOKEN={TOKEN}\nTRIO_GOSSIP_KEY={key}\n")
+
+
 def agents(folder):
     compose = f"docker compose -f {folder}/compose.yaml"
-    (folder / ".env").write_text(f"TRIO_GOSSIP_HTTP_TOKEN={TOKEN}\n")
+    write_secrets(folder)
     sh(f"{compose} up -d --scale c=2")
     members = f"{compose} exec -T a trio-gossip members"
     expect("four agents see each other, with c scaled", lambda: "4 of 4" in sh(members))
@@ -33,8 +38,7 @@ def agents(folder):
 def web(folder):
     compose = f"docker compose -f {folder}/compose.yaml"
     command = f"{compose} exec -T web trio-gossip"
-    key = sh("docker run --rm trio-gossip keygen")
-    (folder / ".env").write_text(f"TRIO_GOSSIP_HTTP_TOKEN={TOKEN}\nTRIO_GOSSIP_KEY={key}\n")
+    write_secrets(folder)
 
     def members():
         return json.loads(read(f"http://{sh(f'{compose} port web 8000')}/members"))

@@ -115,7 +115,9 @@ def test_full_members_avoid_a_bare_engine_by_their_tag():
         async with open_driver(Config.lan(name="bare"), ANY_PORT) as bare:
             seed = str(bare.engine.local.address)
             tags = {"role": "worker"}
-            async with open_member("full", "127.0.0.1:0", join=[seed], tags=tags) as full:
+            async with open_member(
+                "full", "127.0.0.1:0", join=[seed], tags=tags, plain=True
+            ) as full:
 
                 @full.answers("echo")
                 async def echo(question):

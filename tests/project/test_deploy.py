@@ -32,7 +32,7 @@ from tests.cli.certificate_files import write_member
 from tests.cli.processes import ANY_PORT, PATIENCE, agent, environment, run, run_to_end
 from tests.project.copies import COPY
 from tests.project.files import ROOT, project_files
-from trio_gossip import Config, open_cluster, open_member
+from trio_gossip import Config, Keyring, open_cluster, open_member
 from trio_gossip.cli.agent.agent import PRINTING_SECONDS
 from trio_gossip.cli.commands import commands
 from trio_gossip.metrics import PREFIX, ClusterCollector
@@ -43,6 +43,7 @@ DOCS = ROOT / "docs"
 FILES = DOCS / "deploy"
 TOKEN = "TRIO_GOSSIP_HTTP_TOKEN"
 SECRET = "0123456789abcdef"
+KEY = "MDEyMzQ1Njc4OWFiY2RlZg=="
 
 
 def text(name: str) -> str:
@@ -85,7 +86,11 @@ def variables_of_compose(name: str) -> dict[str, str]:
     service = yaml.safe_load(text("compose.yaml"))["services"][name]
     assert service.get("hostname") == (None if name == "c" else name)  # c can be scaled
     variables = service["environment"].items()
-    return {each: re.sub(r"\$\{.+\}", SECRET, value) for each, value in variables}
+    dotenv = {TOKEN: SECRET, "TRIO_GOSSIP_KEY": KEY}
+    return {
+        each: re.sub(r"\$\{(\w+):.+\}", lambda it: dotenv[it[1]], value)
+        for each, value in variables
+    }
 
 
 @pytest.fixture
@@ -545,7 +550,7 @@ async def test_the_program_joins_serves_health_checks_and_leaves_on_sigterm(reci
     given = variables_of_the_pod() if is_pod else variables_of_compose("a")
     given = {key: value.replace("/etc/trio-gossip", str(secrets)) for key, value in given.items()}
     name = "gossip-0" if is_pod else socket.gethostname()
-    keyring = secrets / "cluster.keys" if is_pod else None
+    keyring = secrets / "cluster.keys" if is_pod else Keyring([KEY])
     with trio.fail_after(PATIENCE):
         async with open_member("seed", ANY_PORT, keyring=keyring) as seed:
             http = unused_address()

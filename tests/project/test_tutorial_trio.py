@@ -103,7 +103,7 @@ def test_steps_5_and_6_keep_a_stranger_out_and_survive_a_kill(terminal, capfd):
         name = command.split()[-1]
         workers[name] = terminal.run(exports + command)
         workers[name].expect(f"{name} is ready")
-    stranger = terminal.start("TRIO_GOSSIP_KEYRING= python crawl.py http://127.0.0.1:8000/")
+    stranger = terminal.start("python crawl.py http://127.0.0.1:8000/", unset="TRIO_GOSSIP_KEYRING")
 
     before = check_crawl(terminal, blocks(6, "console")[0])
     victim = next(iter(before.values()))  # b may own no page at this terminal's address
@@ -114,4 +114,4 @@ def test_steps_5_and_6_keep_a_stranger_out_and_survive_a_kill(terminal, capfd):
     assert victim not in {after[url] for url in after.keys() - before.keys()}
     assert stranger.read_all() == ""
     assert stranger.wait() == 1
-    assert "this member has no keys" in capfd.readouterr().err
+    assert "JoinError" in capfd.readouterr().err

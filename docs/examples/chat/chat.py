@@ -20,7 +20,9 @@ Name = Annotated[str, Query(min_length=1, max_length=32)]
 async def lifespan(_app):
     name = f"{socket.gethostname()}-{os.getpid()}"
     bind, seeds = os.getenv("CHAT_BIND", "127.0.0.1"), os.getenv("CHAT_SEEDS", "").split()
-    async with open_member(name, bind, join=seeds, cluster="chat", control=True) as cluster:
+    async with open_member(
+        name, bind, join=seeds, cluster="chat", control=True, env=True
+    ) as cluster:
         yield {"cluster": cluster}
 
 

@@ -18,8 +18,7 @@ async def rotate(cluster: Cluster) -> None:
     await show("install")
     await cluster.keys.use(new)  # every member encrypts with the new key
     await show("use")
-    # Without leaked=True, anybody who has the old key could still join for a day.
-    await cluster.keys.remove(old, leaked=True)
+    await cluster.keys.remove(old)  # the old key admits nobody
     await show("remove")
 
 
