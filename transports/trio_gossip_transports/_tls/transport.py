@@ -79,7 +79,9 @@ class TLSTransport(TransportWrapper[TLSStatistics]):
     seconds; a dial has no built-in timeout.
 
     If you create the contexts yourself, clear ``ssl.OP_IGNORE_UNEXPECTED_EOF`` in the ``options``
-    of both. Some Pythons set it by default, and a cut stream then reads as a clean end.
+    of both. Some Pythons set it by default, and a cut stream then reads as a clean end. A context
+    of ``truststore``, which ``pip-system-certs`` injects too, is refused, because it also trusts
+    every CA of the host.
 
     Args:
         inner: The transport to wrap.
