@@ -3,6 +3,7 @@
 import base64
 import itertools
 from collections import Counter
+from contextlib import nullcontext
 
 import pytest
 import trio
@@ -10,6 +11,8 @@ import trio
 from tests.runtime.world import World, host_of, names_of, seed_of, soon, until
 from trio_gossip import (
     Delivery,
+    GossipError,
+    JoinError,
     KeyChangeError,
     LocalProtocolError,
     MemberFailed,
@@ -19,6 +22,7 @@ from trio_gossip import (
     Transport,
 )
 from trio_gossip._runtime.rpc.client import IDLE_SECONDS
+from trio_gossip.services._keys.removal import SETTLE_SECONDS
 from trio_gossip_transports import EncryptedTransport, Key, Keyring
 
 OLD, NEW, OTHER = (Key(bytes([number]) * 32) for number in (1, 2, 3))
@@ -63,7 +67,7 @@ async def sealed(nursery):
     return SealedWorld(nursery)
 
 
-async def rotate(cluster, old, new, *, leaked=False):
+async def rotate(cluster, old, new, *, leaked=None):
     keys = cluster.keys
     return [
         await soon(keys.install, new),
@@ -248,7 +252,7 @@ async def absent_during_a_rotation(sealed, grace, *, leaked=False):
     sealed.network.partition({host_of("c")}, {host_of("a"), host_of("b")})
     await soon(a.wait_member, "c", state="failed")
     await soon(b.wait_member, "c", state="failed")
-    await rotate(a, OLD, NEW)
+    await rotate(a, OLD, NEW, leaked=False)
     if leaked:
         await soon(b.keys.remove, OLD, leaked=True)
     await trio.sleep(300)
@@ -276,6 +280,57 @@ async def test_an_absent_member_is_rejected_after_the_grace_period_or_a_key_leak
     assert names_of(a) == names_of(b) == ["a", "b"]
     assert names_of(c) == ["c"]
     assert sealed.rings["c"].list() == (OLD,)
+
+
+@pytest.mark.parametrize(("options", "is_admitted"), [({}, False), ({"leaked": False}, True)])
+async def test_a_removed_key_admits_only_if_a_grace_period_was_asked_for(
+    sealed, options, is_admitted
+):
+    a, _ = await sealed.cluster("ab", NEW, OLD)
+    await soon(a.keys.remove, OLD, **options)
+    c = await sealed.sealed("c", OLD)
+    with nullcontext() if is_admitted else pytest.raises(JoinError):
+        await c.join([seed_of("b")])
+    assert (NEW in sealed.rings["c"].list()) is is_admitted
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("way_out", ["forget", "leaked"])
+async def test_a_removal_is_refused_while_a_member_is_failed(sealed, way_out):
+    a, _, _ = await sealed.cluster("abc", NEW, OLD)
+    await sealed.kill("c")
+    await soon(a.wait_member, "c", state="failed")
+    with pytest.raises(KeyChangeError, match="c: it has failed") as caught:
+        await a.keys.remove(OLD)
+    assert caught.value.refused
+    assert sealed.rings_are(NEW, OLD)
+    if way_out == "forget":
+        await soon(a.forget, "c")
+        await soon(a.keys.remove, OLD)
+    else:
+        await soon(a.keys.remove, OLD, leaked=True)
+    assert sealed.rings["b"].list() == (NEW,)
+
+
+async def test_a_member_that_has_left_does_not_hold_up_a_removal(sealed):
+    a, b = await sealed.cluster("ab", NEW, OLD)
+    await b.leave()
+    await soon(a.wait_member, "b", state="left")
+    assert list((await soon(a.keys.remove, OLD)).answers) == ["a"]
+
+
+async def test_a_waiting_removal_ends_if_its_member_leaves(sealed, nursery):
+    a, _ = await sealed.cluster("ab", OLD, NEW)
+    await soon(a.keys.use, NEW)
+
+    async def leave_meanwhile():
+        await trio.sleep(SETTLE_SECONDS / 10)
+        await a.leave()
+
+    nursery.start_soon(leave_meanwhile)
+    with pytest.raises(GossipError):
+        await soon(a.keys.remove, OLD)
+    assert sealed.rings_are(NEW, OLD)
 
 
 async def test_an_autosaving_keyring_saves_a_rotation_started_by_a_peer(sealed, tmp_path):
@@ -325,6 +380,31 @@ async def test_a_call_that_is_running_while_its_key_is_removed_as_leaked_fails(s
     assert caught.value.may_have_begun
 
 
+@pytest.mark.long
+async def test_a_routine_rotation_under_load_fails_no_call(sealed):
+    clusters = await sealed.cluster("abc")
+    responses = []
+
+    async def slow(request):
+        await trio.sleep(SETTLE_SECONDS / 2)
+        return b"done"
+
+    async def call(cluster, target):
+        responses.append(await cluster.ask(target, "slow", b"", timeout=30))
+
+    for cluster in clusters:
+        cluster.answers("slow")(slow)
+    async with trio.open_nursery() as nursery:
+        for step in range(40):
+            for cluster, target in zip(clusters, "bca", strict=True):
+                nursery.start_soon(call, cluster, target)
+            if step == 5:
+                nursery.start_soon(rotate, clusters[0], OLD, NEW)
+            await trio.sleep(SETTLE_SECONDS / 20)
+    assert responses == [b"done"] * 120
+    assert sealed.rings_are(NEW)
+
+
 async def calling(sealed):
     """Return a member that has an open connection to the handler ``echo`` of ``b``."""
     a, b = await sealed.cluster("ab")
@@ -339,7 +419,7 @@ async def calling(sealed):
 
 async def test_a_connection_outlives_a_removal_with_a_grace_period(sealed):
     a = await calling(sealed)
-    await rotate(a, OLD, NEW)
+    await rotate(a, OLD, NEW, leaked=False)
     assert await a.ask("b", "echo", b"") == b"echo"
 
 

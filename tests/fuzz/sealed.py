@@ -211,7 +211,7 @@ class Reader:
 def _retired_ring():
     """Return a keyring whose removed key still authenticates members that missed the rotation."""
     ring = Keyring([KEYS[1], KEYS[0]], clock=lambda: 0.0)
-    ring.remove(KEYS[0])
+    ring.remove(KEYS[0], grace=None)
     return ring
 
 

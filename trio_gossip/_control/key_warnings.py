@@ -37,7 +37,7 @@ def other_keys_warning(key_ids: list[str]) -> str:
 
 
 def split_leak_warning(text: str) -> tuple[str, str]:
-    """Return a row's text without the warning of ``--leaked``, and that warning, if any."""
+    """Return a row's text without its warning about other keys, and that warning, if any."""
     for first_words in (_OTHER_KEYS, UNKNOWN_KEY_WARNING):
         before, found, rest = text.partition(first_words)
         if found:

@@ -38,7 +38,7 @@ class KeyStore(Protocol):
         ...
 
     def check_install(self, key_id: bytes) -> None:
-        """Check that a key with this id could be installed.
+        """Check that a key with this id could be installed, and that a restart would keep it.
 
         Raises:
             ValueError: It could not. The message says why.
@@ -64,7 +64,8 @@ class KeyStore(Protocol):
     def remove(self, key_id: bytes, *, leaked: bool) -> None:
         """Remove a key. Do nothing if it is not installed.
 
-        A ``leaked`` key gets no grace period, even if it was already removed with one.
+        ``leaked`` is true unless the operator has asked for a grace period. The key must then admit
+        nobody, even if it was already removed with a grace period.
 
         Raises:
             ValueError: The key is the primary key.

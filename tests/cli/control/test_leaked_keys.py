@@ -1,4 +1,4 @@
-"""The warning of ``keys remove --leaked`` about other keys that still admit."""
+"""The warning of ``keys remove`` about other keys that still admit."""
 
 import json
 import sys
@@ -31,7 +31,7 @@ async def test_a_mistyped_id_differs_from_the_right_one_only_by_a_warning(socket
     path = str(socket_folder / "socket")
     remove = ["keys", "remove", "--leaked", "--control", path, *options]
     async with member(path, NEW, OLD) as a:
-        await a.keys.remove(OLD.fingerprint)
+        await a.keys.remove(OLD.fingerprint, leaked=False)
         wrong = await command(*remove, "0123abcd")
         right = await command(*remove, OLD.fingerprint)
     assert wrong.stderr == f"warning: {other_keys_warning([OLD.fingerprint])}\n"
@@ -87,7 +87,7 @@ async def test_a_key_whose_grace_period_has_ended_counts_as_unknown(socket_folde
     async with open_member(
         "a", "127.0.0.1:0", keyring=keyring, control=path, leave_linger=0.0
     ) as a:
-        await a.keys.remove(OLD.fingerprint)
+        await a.keys.remove(OLD.fingerprint, leaked=False)
         now = 61.0
         done = await command("keys", "remove", "--leaked", OLD.fingerprint, "--control", path)
     assert done.stderr == f"warning: {other_keys_warning([NEXT.fingerprint])}\n"

@@ -159,7 +159,7 @@ def rotate(
     """Install, use and remove keys as an operator would, waiting for all responses each time."""
     new, old = key_of(simulation.seed, number), key_of(simulation.seed, number - 1)
     for operation, key in (("install", new), ("use", new), ("remove", old)):
-        token = simulation.keys(name, operation, key.secret)
+        token = simulation.keys(name, operation, key.secret, leaked=False)
         results = simulation.processes[name].results
         assert simulation.run_until(lambda token=token, of=results: token in of, 60.0)
         outcome.changes.append(f"{operation} by {name}: {results[token].error}")

@@ -108,7 +108,7 @@ def test_a_stream_built_from_the_documented_format_works_in_both_directions(key)
 def test_the_keyring_handover_follows_the_documented_format(key):
     new = bytes(32)
     ring = Keyring([new, key])
-    ring.remove(key)
+    ring.remove(key, grace=None)
     acceptor = StreamSealer(ring, LABEL, accepted=True)
     acceptor.feed_untrusted(b"\xe8" + expand(key, b"id", 4) + b"random of opener")
     randoms = b"random of opener" + acceptor.outgoing[5:21]

@@ -87,7 +87,7 @@ def test_a_key_removed_before_use_is_accepted_in_a_later_handover():
     away, there = Keyring([K1]), Keyring([K1])
     for ring in (away, there):
         ring.install(K2)
-        ring.remove(K2)
+        ring.remove(K2, grace=None)
     there.install(K2)
     there.use(K2)
     assert not dial(away, there)

@@ -128,7 +128,7 @@ def test_all_keys_decrypt_and_the_primary_encrypts_during_a_rotation():
     assert peer_old.open(sealed_by(one, b"mine"), A, 0.0).packets == [b"mine"]
     ring.use(new)
     assert peer_new.open(sealed_by(one, b"mine"), A, 0.0).packets == [b"mine"]
-    ring.remove(old)
+    ring.remove(old, grace=None)
     assert not one.open(sealed_old, A, 0.0).packets, (
         "a removed key must not decrypt, even in its grace period"
     )

@@ -90,6 +90,31 @@ def test_a_packet_from_a_restarted_receiver_also_renews_the_session():
     assert [data for _, data in wire.delivered] == [b"here I am", b"welcome back"]
 
 
+class MultihomedWire(Wire):
+    """A network on which ``b`` listens on one address, and its datagrams come from another."""
+
+    def arrive(self, data, source, target):
+        super().arrive(data, C if source == B else source, target)
+
+
+def test_a_receiver_that_answers_from_another_address_is_reached_where_it_listens():
+    wire = MultihomedWire(a=sealer(), b=sealer())
+    for data in (b"first", b"second"):
+        wire.send("a", "b", data)
+    assert wire.delivered == [(B, b"first"), (B, b"second")]
+    assert wire.kinds() == [HELLO, WELCOME, DATA, DATA]
+
+
+def test_a_receiver_that_answers_from_another_address_is_reached_again_after_a_restart():
+    wire = MultihomedWire(a=sealer(), b=sealer())
+    wire.send("a", "b", b"first")
+    wire.at[B] = sealer()
+    wire.now = START + 1.0
+    wire.send("a", "b", RESET_SIZED)
+    wire.send("a", "b", b"second")
+    assert wire.delivered == [(B, b"first"), (B, b"second")]
+
+
 def test_a_reset_from_a_third_member_does_not_end_the_session():
     _, a, b = session()
     misled = sealed(a, "b", RESET_SIZED)

@@ -175,7 +175,7 @@ def test_an_unexpected_handshake_response_is_rejected(response, pattern):
 
 def removed(grace=10.0):
     ring = Keyring([K2, K1, K3], grace=grace)
-    ring.remove(K1)
+    ring.remove(K1, grace=None)
     return ring
 
 

@@ -80,3 +80,27 @@ def test_an_acl_in_an_unknown_format_excuses_no_mode(path, monkeypatch, data):
     monkeypatch.setattr(os, "getxattr", lambda _descriptor, _name: data)
     with pytest.raises(KeyringError, match="other users can access"):
         Keyring.load(path)
+
+
+def group_file(path, monkeypatch, data, *, user):
+    """Make ``path`` look like root's file for our group, and this process run as ``user``."""
+    set_acl(path, data)
+    stat = os.fstat
+    monkeypatch.setattr(os, "fstat", lambda fd: os.stat_result((*stat(fd)[:4], 0, *stat(fd)[5:])))
+    monkeypatch.setattr(os, "geteuid", lambda: user)
+    monkeypatch.setattr(module, "_is_for_our_group", lambda _status: True)
+
+
+@pytest.mark.parametrize("reader", [{"users": {8: READ}}, {"users": {}, "groups": {8: READ}}])
+def test_a_file_for_our_group_is_refused_if_its_acl_admits_another_reader(
+    path, monkeypatch, reader
+):
+    group_file(path, monkeypatch, acl(**reader, owning_group=READ, mask=READ), user=7)
+    with pytest.raises(KeyringError, match=r"with an ACL.*setfacl"):
+        Keyring.load(path)
+
+
+@pytest.mark.parametrize("user", [7, 0], ids=["the service", "root"])
+def test_a_services_file_for_its_group_and_user_is_accepted(path, monkeypatch, user):
+    group_file(path, monkeypatch, acl({7: READ}, owning_group=READ, mask=READ), user=user)
+    assert Keyring.load(path).list() == (Key(K1),)

@@ -128,7 +128,7 @@ def test_a_keyring_rejects_a_ninth_key_and_invalid_arguments():
 def test_a_removed_key_is_kept_exactly_for_its_grace_period():
     now = [0.0]
     ring = Keyring([K1, K2, K3], grace=10.0, clock=lambda: now[0])
-    ring.remove(K2)
+    ring.remove(K2, grace=None)
     ring.remove(K3, grace=0.0)
     assert ring.snapshot.find(ID2) is None
     assert (ring.find_retired(ID2), ring.find_retired(ID3)) == (Key(K2), None)
@@ -138,12 +138,12 @@ def test_a_removed_key_is_kept_exactly_for_its_grace_period():
 
 def test_a_reinstalled_key_is_not_retired_and_retired_keys_are_bounded():
     ring = Keyring([K1, K2])
-    ring.remove(K2)
+    ring.remove(K2, grace=None)
     ring.install(K2)
     assert ring.find_retired(ID2) is None
     for number in range(100, 100 + 3 * RETIRED_MAX):
         ring.install(bytes([number]) * 16)
-        ring.remove(bytes([number]) * 16)
+        ring.remove(bytes([number]) * 16, grace=None)
     assert len(ring.snapshot.retired) == RETIRED_MAX
 
 

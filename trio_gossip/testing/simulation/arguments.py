@@ -151,7 +151,7 @@ def check_call(
 
 
 def key_command(
-    operation: object, secret: bytes, identify: Callable[[bytes], bytes], *, leaked: bool
+    operation: object, secret: bytes, identify: Callable[[bytes], bytes], *, leaked: bool | None
 ) -> KeyCommand:
     """Build the key service's command for an operation on the cluster's keys.
 

@@ -19,6 +19,7 @@ from trio_gossip._model.members import Member, MemberState
 from trio_gossip.codec import NativeCodec
 from trio_gossip.codec._services import KEYS_SERVICE, STATE_SERVICE
 from trio_gossip.engine import Engine
+from trio_gossip.services._keys.removal import check_nobody_failed
 from trio_gossip.services._serf.service import Serf
 from trio_gossip.services._state.commands import StateWrite
 from trio_gossip.services._state.records import Scope
@@ -485,7 +486,9 @@ class Simulation:
             process.wrote = before
             raise
 
-    def keys(self, name: str, operation: str, secret: bytes = b"", *, leaked: bool = False) -> int:
+    def keys(
+        self, name: str, operation: str, secret: bytes = b"", *, leaked: bool | None = None
+    ) -> int:
         """Make a process list or change the whole cluster's encryption keys; return the token.
 
         Args:
@@ -493,9 +496,10 @@ class Simulation:
             operation: ``"list"``, ``"install"``, ``"use"`` or ``"remove"``.
             secret: The key. ``"use"`` and ``"remove"`` also accept the key's ID, and ``"list"``
                 needs no key.
-            leaked: If true, remove the key without a grace period.
+            leaked: As for :meth:`.ClusterKeys.remove`.
 
         Raises:
+            KeyChangeError: A removal without ``leaked`` is refused, because a member has failed.
             ValueError: The operation is unknown, the key is invalid, the process is not running, or
                 the cluster is not encrypted.
             LocalProtocolError: The member has left.
@@ -504,6 +508,8 @@ class Simulation:
         if process.seal is None:
             raise ValueError("the cluster is not encrypted; pass sealing= to Simulation")
         command = key_command(operation, secret, process.seal.identify, leaked=leaked)
+        if operation == "remove" and leaked is None:
+            check_nobody_failed(command.key, process.engine.members(all=True))
         process.key_tokens[process.tokens + 1] = self.now
         return self._submit_command(process, process.engine.call_service, KEYS_SERVICE, command)
 

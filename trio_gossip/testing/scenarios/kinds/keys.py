@@ -73,7 +73,8 @@ def _run_rotation(stage: ScenarioStage, name: str, secret: bytes, pause: float) 
         if process is None:
             yield _POLL_SECONDS
             continue
-        token = stage.simulation.keys(process.name, *operations[0])
+        # With a grace period, because a scenario expects the members that are away to return.
+        token = stage.simulation.keys(process.name, *operations[0], leaked=False)
         while (complete := process.results.get(token)) is None and process.running:
             yield _POLL_SECONDS
         report = None if complete is None or complete.error else complete.result
