@@ -3,6 +3,13 @@
 import pytest
 
 from tests.cli.processes import run
+from trio_gossip import Key
+
+
+@pytest.fixture
+def shared_key(monkeypatch):
+    """Give every agent the same key, as a cluster of several hosts needs."""
+    monkeypatch.setenv("TRIO_GOSSIP_KEY", Key.generate().text)
 
 
 @pytest.fixture

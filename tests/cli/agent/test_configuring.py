@@ -111,6 +111,7 @@ def test_a_config_file_that_is_not_utf_8_gets_one_line_with_the_cure(check_confi
     assert status != 0
 
 
+@pytest.mark.usefixtures("shared_key")
 def test_options_override_the_environment_which_overrides_the_file(agent_settings, monkeypatch):
     monkeypatch.setenv("TRIO_GOSSIP_NAME", "environment")
     monkeypatch.setenv("TRIO_GOSSIP_BIND", "overridden, so never parsed")

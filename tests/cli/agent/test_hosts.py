@@ -9,6 +9,8 @@ import trio
 from tests.cli.processes import PATIENCE, running
 from tests.hosts import hosts
 
+pytestmark = pytest.mark.usefixtures("shared_key")
+
 
 def agent_on(host, name, *options, listen="0.0.0.0:7946"):
     bound = ["--json", "--profile", "local", "--name", name, "--bind", listen]

@@ -4,6 +4,8 @@ import pytest
 
 from tests.cli.processes import run
 
+pytestmark = pytest.mark.usefixtures("shared_key")
+
 BIND = 'bind = "127.0.0.1"\n'
 
 

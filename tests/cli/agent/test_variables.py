@@ -63,6 +63,7 @@ async def test_a_hook_gets_no_variable_that_holds_a_key(tmp_path, monkeypatch):
         ("\ufeffTRIO_GOSSIP_KEY", "TRIO_GOSSIP_KEY"),
     ],
 )
+@pytest.mark.usefixtures("shared_key")
 def test_an_unknown_variable_fails_the_check_and_otherwise_warns(
     name, meant, agent_settings, monkeypatch, caplog
 ):
@@ -71,6 +72,16 @@ def test_an_unknown_variable_fails_the_check_and_otherwise_warns(
     assert refusal(*CHECK) == f"trio-gossip: {line}\n"
     agent_settings()
     assert caplog.messages == [line]
+
+
+@pytest.mark.parametrize(
+    "name", ["TRIO_GOSSIP_KEYS", "TRIO_GOSSIP_KEYRING_FILE", "trio_gossip_key"]
+)
+def test_a_misspelt_key_variable_stops_an_agent_that_has_no_other_key(name, monkeypatch):
+    monkeypatch.setenv(name, KEY.text)
+    error = refusal("agent", "--bind", "127.0.0.1:0")
+    assert f"{name} has given this member no keys" in error
+    assert KEY.text[:20] not in error
 
 
 @pytest.mark.parametrize("service", ["TRIO_GOSSIP", "TRIO_GOSSIP_HTTP", "TRIO_GOSSIP_SHOP_2"])

@@ -319,7 +319,7 @@ COMPARISONS = {
 }
 
 NOT_COMPARED = {
-    ("agent", "demo", "simulate", "keygen", "backup"): "does not talk to a running member",
+    ("agent", "demo", "simulate", "keygen", "token", "backup"): "talks to no running member",
     ("join", "leave", "forget"): "changes who is a member, which each condition holds fixed",
     ("explain", "monitor"): "prints the member's own account of events, with times that move on",
     ("keys list", "keys install", "keys use", "keys remove"): "needs an encrypted cluster",
