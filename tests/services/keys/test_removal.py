@@ -104,3 +104,29 @@ def test_a_leave_does_not_stop_a_removal_and_nothing_stops_that_of_a_leaked_key(
     world.settle()
     assert not world.report(token).failed
     assert world.rings_are(NEW)
+
+
+def seen_by_b(state):
+    """Return members of which only ``b`` lists a former member ``c``, in ``state``."""
+    world = KeyWorld("ab", NEW, OLD)
+    gone = attrs.evolve(world.hosts["b"].find("b"), name="c", state=state)
+    world.attach("b", Keys(world.rings["b"], lambda: [gone]))
+    return world
+
+
+def test_a_routine_removal_is_refused_if_only_a_peer_knows_of_a_failure():
+    world = seen_by_b(MemberState.FAILED)
+    with pytest.raises(KeyChangeError, match="b: it lists a failed member: c; wait") as caught:
+        world.run("a", REMOVE, OLD)
+    assert caught.value.refused
+    assert world.rings_are(NEW, OLD)
+
+
+@pytest.mark.parametrize(
+    ("state", "leaked"),
+    [(MemberState.LEFT, None), (MemberState.FAILED, True), (MemberState.FAILED, False)],
+)
+def test_a_peers_list_stops_no_other_removal_and_leaves_no_warning(state, leaked):
+    world = seen_by_b(state)
+    assert world.run("a", REMOVE, OLD, leaked=leaked).answers["b"].warning == ""
+    assert world.rings_are(NEW)

@@ -16,7 +16,7 @@ import attrs
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip.codec import DecodeError
 from trio_gossip.services._keys.participant import LEASE_SECONDS
-from trio_gossip.services._keys.removal import objections
+from trio_gossip.services._keys.removal import objections, objections_in
 from trio_gossip.services._keys.report import KeyAnswer, KeyChangeError, KeyReport
 from trio_gossip.services._keys.wire import (
     KeyOperation,
@@ -147,7 +147,7 @@ class KeyChange:
         key_id: The ID of the affected key.
         secret: The key material for an install, and otherwise empty.
         leaked: Whether to remove the key without a grace period.
-        is_routine: Whether to refuse the change if a member fails before it is applied.
+        is_routine: Whether to refuse the change if a member has failed, or fails meanwhile.
         locally: Handles a request on the local member.
         ended: Called once with the report, and with an error if the change was refused or is
             incomplete.
@@ -172,7 +172,8 @@ class KeyChange:
         self._locally = locally
         self._ended = ended
         self._started = host.now
-        self._must_not_fail = self._active() if is_routine else []
+        self._is_routine = is_routine
+        self._initially_active = self._active()
         self._answers: dict[str, KeyAnswer] = {}
         self._checking: KeyRound | None = None
         self._is_wanted = True
@@ -219,8 +220,10 @@ class KeyChange:
         self._answers = {name: known[name] for name in active if name in known}
         leased = [name for name, answer in self._answers.items() if answer.ok]
         newcomers = [name for name in active if name not in known]
-        found = map(self._host.find, self._must_not_fail)
-        self._answers |= objections(member for member in found if member is not None)
+        if self._is_routine:
+            self._answers |= objections_in(self._answers)
+            found = map(self._host.find, self._initially_active)
+            self._answers |= objections(member for member in found if member is not None)
         # The first leases might expire during the commit, and leave the change incomplete.
         if self._host.now >= self._started + CHECK_SECONDS:
             late = f"the check phase took more than {CHECK_SECONDS:g} seconds"
