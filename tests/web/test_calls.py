@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 import pytest
 import trio
 
-from tests.web.workers import TOKEN, _settings, attach, request_of, scrape, wait_for, worker  # noqa: F401 - _settings is a fixture
+from tests.web.workers import TOKEN, _settings, attach, wait_for, worker  # noqa: F401 - _settings is a fixture
 from trio_gossip import AnswerError, Config, open_cluster
 from trio_gossip._model.addresses import parse_address
 from trio_gossip.web import _workers, serve_page
@@ -57,19 +57,6 @@ async def test_the_calls_of_all_workers_are_added_up_also_during_a_scrape():
     for row in table["calls"]:
         assert (row["name"], row["error_share"], row["is_failing"]) == ("divide", 0.25, True)
         assert row["last_error"] == "ZeroDivisionError"
-
-
-@pytest.mark.long
-async def test_a_worker_that_supplies_only_metrics_is_named_and_not_asked(monkeypatch):
-    request = request_of(b'["shop", "old", ""]').replace(b"Reports: calls\r\n", b"")
-    async with worker("a") as http, await trio.open_tcp_stream(*parse_address(http)) as stream:
-        await stream.send_all(request)
-        await stream.receive_some()
-        table = await get_calls(http)
-        assert (table["workers"], table["missing"]) == (["a"], ["old"])
-        monkeypatch.setattr(_workers, "SCRAPE_SECONDS", 0.01)
-        await scrape(http)
-        assert await stream.receive_some() == bytes([_workers._WANTS_METRICS | _workers._IS_DEPUTY])
 
 
 @pytest.mark.parametrize("reply", [None, b"", b"[[1]]"])

@@ -2,9 +2,10 @@
 
 import pytest
 
-from tests.web.live_page import browser
+from tests.web.live_page import TOKEN, browser
 from tests.web.test_work import MARKUP, open_page
 from trio_gossip import GossipError
+from trio_gossip._control.page_token import PageToken
 from trio_gossip.web._app import Site
 from trio_gossip.web._auth import AccessGuard
 
@@ -218,11 +219,11 @@ async def test_the_page_follows_the_worker_that_takes_over(gossip_network, brows
 
 async def test_the_page_names_a_refused_token(gossip_network, browser, guards):
     async with gossip_network.clusters("a") as (a,), open_page(browser, a) as page:
-        cookie = guards[0]._cookie_value
-        guards[0]._cookie_value = "that of another token"
+        token = guards[0]._token
+        guards[0]._token = PageToken(TOKEN)
         await page.value("recheck()")
         await page.shows("refuses this page's token", "#gone")
-        guards[0]._cookie_value = cookie
+        guards[0]._token = token
         await page.shows("live", "#link")
         assert await page.each("#gone", "hidden") == [True]
         assert all("401" in problem for problem in browser.problems)

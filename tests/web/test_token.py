@@ -187,6 +187,27 @@ async def test_the_token_outlasts_the_removal_of_the_key_at_a_logout(
             assert printed_token() == token
 
 
+@pytest.mark.parametrize("has_dropped_root", [False, True])
+async def test_a_page_takes_the_older_key_that_returns_unless_it_is_another_users(
+    gossip_network, key_folder, tmp_path, monkeypatch, nursery, has_dropped_root
+):
+    older = PageToken.load()
+    shutil.rmtree(next(key_folder.iterdir()))
+    token = PageToken.load()
+    first = token.text
+    nursery.start_soon(token.keep)
+    async with gossip_network.clusters("a") as (a,):
+        app = AccessGuard(Site(a, "").app, token, 7980)
+        older.user_key.restore()
+        if has_dropped_root:
+            monkeypatch.setattr(locations, "SHARED", (str(tmp_path),))
+        await gossip_network.run_for(2)
+        statuses = [
+            (await ask(app, "/", headers=bearer(text)))[0] for text in (first, printed_token())
+        ]
+    assert statuses == ([200, 401] if has_dropped_root else [401, 200])
+
+
 @pytest.mark.long
 @pytest.mark.sockets
 async def test_the_printed_token_opens_an_agents_page_in_a_browser(browser):

@@ -76,7 +76,8 @@ async def test_status_has_readiness_and_every_trouble(gossip_network, monkeypatc
 @pytest.mark.parametrize(
     ("options", "traffic"),
     [
-        ({}, "not encrypted"),
+        ({}, "encrypted"),
+        ({"plain": True}, "not encrypted"),
         ({"keyring": Keyring([KEY])}, "encrypted"),
         ({"keyring": Keyring([KEY]), "accept_plain": True}, "partly encrypted"),
     ],
@@ -88,9 +89,9 @@ async def test_status_says_whether_traffic_is_encrypted(options, traffic):
 
 @pytest.mark.long
 @pytest.mark.sockets
-@pytest.mark.parametrize(("packets", "traffic"), [(False, "partly encrypted"), (True, "encrypted")])
-async def test_tls_encrypts_all_traffic_only_if_it_carries_the_packets(tmp_path, packets, traffic):
-    options = {"tls_packets": packets, **tls(tmp_path, "a")}
+@pytest.mark.parametrize(("plain", "traffic"), [(True, "partly encrypted"), (False, "encrypted")])
+async def test_tls_encrypts_all_traffic_unless_the_member_is_plain(tmp_path, plain, traffic):
+    options = {"plain": plain, **tls(tmp_path, "a")}
     async with open_member("a", HERE, leave_linger=0.0, **options) as a:
         assert (await get(a, "/status"))["traffic"] == traffic
 

@@ -8,6 +8,7 @@ import trio
 from prometheus_client.parser import text_string_to_metric_families
 
 from trio_gossip import Config, open_cluster
+from trio_gossip._control.page_token import PageToken
 from trio_gossip._model.addresses import parse_address
 from trio_gossip.web import _workers, serve_page
 from trio_gossip.web._workers import Identity, Workers
@@ -58,7 +59,7 @@ async def wait_for(http, expected):
 
 
 def request_of(claim, token=TOKEN):
-    proof = Workers(Identity("", ""), token.encode())._proof(b"worker", claim)
+    proof = Workers(Identity("", ""), PageToken(token))._proof(b"worker", claim)
     return _workers._REQUEST % (claim, proof)
 
 
