@@ -19,29 +19,29 @@ HERE = "127.0.0.1:0"
 def run(request):
     """Return a function that runs an async check on a member of each kind."""
 
-    async def open_and_check(check):
-        async with open_member("a", HERE) as cluster:
+    async def open_and_check(check, options):
+        async with open_member("a", HERE, **options) as cluster:
             await check(cluster)
 
-    def run(check):
+    def run(check, **options):
         if request.param == "trio":
-            trio.run(open_and_check, check)
+            trio.run(open_and_check, check, options)
         elif request.param == "asyncio":
-            asyncio.run(open_and_check(check))
+            asyncio.run(open_and_check(check, options))
         else:
             # A blocking member never suspends the check, so one step ends it without an event loop.
-            with start_member("a", HERE) as cluster, pytest.raises(StopIteration):
+            with start_member("a", HERE, **options) as cluster, pytest.raises(StopIteration):
                 check(cluster).send(None)
 
     return run
 
 
-def test_installing_a_key_without_a_keyring_names_the_argument(run):
+def test_installing_a_key_on_a_plain_member_names_the_argument(run):
     async def check(cluster):
         with pytest.raises(LocalProtocolError, match="pass keyring= to open_member"):
             await cluster.keys.install(bytes(range(32)))
 
-    run(check)
+    run(check, plain=True)
 
 
 def test_a_filter_in_place_of_a_number_says_how_to_filter(run):

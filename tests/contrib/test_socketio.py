@@ -22,7 +22,6 @@ import socketio
 from tests.compatibility.versions import unpack
 from tests.project.files import ROOT
 from trio_gossip import BlockingCluster
-from trio_gossip.codec._services import FEATURES_SHIFT, HINTS_CAPABILITY
 from trio_gossip.contrib import _member, _rooms
 from trio_gossip.contrib.socketio import _LOWEST_VERSION, AsyncGossipManager, GossipManager
 
@@ -117,7 +116,6 @@ def delivered(server):
 
 
 def test_a_worker_gets_only_the_events_of_its_own_clients(serve):
-    assert _rooms._ROOMS_FEATURE << FEATURES_SHIFT == HINTS_CAPABILITY
     sender, member, bystander = serve(), serve(), serve()
     sid, other = member.manager.connect("a", "/"), bystander.manager.connect("b", "/")
     rooms = ["room", 7, "\0" + "я" * 300]
@@ -215,9 +213,11 @@ def test_an_async_server_starts_its_member_outside_of_the_event_loop(monkeypatch
         asyncio.run(connect())
 
 
-def test_workers_of_the_previous_release_reach_ours_and_back(options, start_worker, tmp_path):
-    old = start_worker("socketio", code=unpack(tmp_path), **options)
-    workers = [old, *(start_worker("socketio", **options) for _ in range(2))]
+def test_workers_of_the_previous_release_reach_ours_and_back(
+    shared_options, start_worker, tmp_path
+):
+    old = start_worker("socketio", code=unpack(tmp_path), **shared_options)
+    workers = [old, *(start_worker("socketio", **shared_options) for _ in range(2))]
     sids = [worker.run("connect") for worker in workers]
     for worker, sid in zip(workers, sids, strict=True):
         worker.run("meet", 4)

@@ -374,7 +374,7 @@ def security(mode, folder, name):
         if not ring.exists():
             assert run_to_end("keygen", "--out", str(ring)).returncode == 0
         return ["--keyring", str(ring)]
-    return []
+    return ["--plain"]
 
 
 async def wait_agent_lifelines(sockets):
@@ -445,7 +445,8 @@ async def test_repeatedly_dropping_all_tcp_traffic_causes_no_false_failure(
 
     def options_of(name):
         host = network.hosts["abc".index(name)]
-        return ["--bind", f"{host.address}:0"], {"prefix": host.prefix}
+        keys = security("sealed", socket_folder, name)
+        return ["--bind", f"{host.address}:0", *keys], {"prefix": host.prefix}
 
     with namespaces.Network(3) as network:
         async with three_agents(socket_folder, options_of) as (agents, sockets):

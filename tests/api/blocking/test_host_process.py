@@ -103,7 +103,7 @@ with tempfile.TemporaryDirectory() as folder:
     os.chmod(path, 0o666)  # the mode that Windows reports
     assert read_keys(path) == keys
     asyncio.run(main(path))
-    start_member(**arguments).close()
+    start_member(**arguments, plain=True).close()
     os.O_NONBLOCK = nonblock  # later Pythons need it on Linux to remove the folder
 """
 
@@ -268,7 +268,8 @@ loop.run_forever()
 @pytest.mark.usefixtures("unmeasured_children")
 def test_a_process_ends_as_expected_and_its_member_leaves(name):
     code, status, output = PROGRAMS[name]
-    with start_member("a", HERE, config=QUICK) as a:
+    # The user's key has another place on Windows, which only `make windows` can test.
+    with start_member("a", HERE, config=QUICK, plain=name == "without-posix") as a:
         ended = subprocess.run(
             [sys.executable, "-c", HEAD + code, name, str(a.local.address)],
             env=os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)},
