@@ -3,7 +3,7 @@
 import pytest
 
 from tests.runtime.finding.site import HOSTS, is_whole, until
-from trio_gossip import Key, Keyring
+from trio_gossip import Key, KeyChangeError, Keyring
 
 OLD, NEW = Key(b"o" * 32), Key(b"n" * 32)
 
@@ -67,6 +67,16 @@ async def test_a_rollout_in_three_rounds_locks_the_old_key_out(site, start):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("start", ["variable"], indirect=True)
+async def test_a_rotation_of_keys_from_a_variable_is_refused_at_its_first_step(start):
+    workers = await start_cluster(start, OLD)
+    with pytest.raises(KeyChangeError, match=r"nothing was changed.*TRIO_GOSSIP_KEY"):
+        await workers[0].member.keys.install(NEW)
+    assert [keys_of(each) for each in workers] == [(OLD.id,), (OLD.id,)]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("start", ["file", "object"], indirect=True)
 @pytest.mark.parametrize("is_removed", [False, True])
 async def test_a_worker_that_missed_a_rotation_recovers_and_is_reported(start, is_removed, caplog):
     workers = await start_cluster(start, OLD)
@@ -74,12 +84,12 @@ async def test_a_worker_that_missed_a_rotation_recovers_and_is_reported(start, i
     await keys.install(NEW)
     await keys.use(NEW)
     if is_removed:
-        await keys.remove(OLD)
+        await keys.remove(OLD, leaked=False)
     workers.append(await start(HOSTS[2], OLD))
     assert await until(lambda: is_whole(workers))
     assert keys_of(workers[2]) == keys_of(workers[0])
     answers = (await keys.list()).answers
-    # The kit writes no key file, so this holds for every source.
+    # The kit writes no key file, so this holds for both sources.
     assert all(answers[each.name].warning.startswith("not saved") for each in workers)
     assert caplog.text.count("not saved") == len(workers)
 
