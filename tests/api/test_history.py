@@ -214,3 +214,22 @@ async def test_forget_reports_none_for_a_member_that_refuses_the_call(gossip_net
         b._driver.rpc_server.by_name.clear()
         await c.leave()
         assert await a.forget("c") == {"a": True, "b": None}
+
+
+async def test_forget_does_not_fail_for_a_member_that_is_draining(gossip_network, nursery):
+    async with gossip_network.clusters(*"abc") as (a, b, c):
+        started = trio.Event()
+
+        @b.answers("slow")
+        async def slow(question):
+            started.set()
+            await trio.sleep(3)
+            return b""
+
+        await c.leave()
+        nursery.start_soon(a.ask, "b", "slow", b"")
+        await started.wait()
+        nursery.start_soon(b.leave)
+        await gossip_network.run_for(0.5)
+        assert await a.forget("c") == {"a": True, "b": False}
+        await gossip_network.run_for(10)

@@ -35,7 +35,7 @@ async def test_settings_can_be_passed_as_keyword_arguments():
         assert a.config == Config.wan(name="a", probe_interval=7)
     async with open_member("a", HERE, config=Config.safe(name="x"), packet_bytes_max=4000) as a:
         assert a.config == Config.safe(name="a", packet_bytes_max=4000)
-        assert a._driver.transport.packet_limit == 4000
+        assert a._driver.transport.inner.packet_limit == 4000
 
 
 async def test_an_advertised_host_gets_the_bound_port():
@@ -85,7 +85,7 @@ async def test_tls_rejects_unauthenticated_members_and_reloads_certificates(tmp_
         with pytest.raises(ConfigError, match="issued for 'b', not for 'c'"):
             async with open_member("c", HERE, **tls(tmp_path, "b"), **both):
                 raise AssertionError("the block must not be entered")
-        async with open_member("plain", HERE, **QUICK) as plain:
+        async with open_member("plain", HERE, plain=True, **QUICK) as plain:
             with pytest.raises(JoinError):
                 await plain.join([a.local.address])
             with pytest.raises(ConfigError, match="without tls_cert"):
@@ -100,7 +100,9 @@ async def test_a_running_cluster_is_encrypted_one_member_at_a_time():
 
     async def run(name, switches, task_status):
         seeds = [each.local.address for each in members.values()]
-        encryption = {} if switches is None else {"keyring": Keyring([key]), **switches}
+        encryption = (
+            {"plain": True} if switches is None else {"keyring": Keyring([key]), **switches}
+        )
         stop, stopped = stops[name] = trio.Event(), trio.Event()
         async with open_member(name, HERE, join=seeds, **QUICK, **encryption) as member:
             member.answers("echo")(echo)
@@ -125,7 +127,7 @@ async def test_a_running_cluster_is_encrypted_one_member_at_a_time():
                         await members[other].wait_member(name)
                         assert await new.ask(other, "echo", b"x") == b"x"
                         assert await members[other].ask(name, "echo", b"y") == b"y"
-            async with open_member("plain", HERE, **QUICK) as plain:
+            async with open_member("plain", HERE, plain=True, **QUICK) as plain:
                 with pytest.raises(JoinError):
                     await plain.join([members["a"].local.address])
             for name in "abc":
@@ -202,9 +204,10 @@ def test_a_cli_command_reaches_a_member_in_a_thread(tmp_path, socket_folder):
 def test_the_control_server_is_imported_only_when_used_and_needs_no_extra(socket_folder):
     program = """
 import sys, trio_gossip
-def loaded(): return {"trio_gossip._control", "trio_gossip.cli", "click", "rich"} & {*sys.modules}
+optional = {"trio_gossip._control.handlers", "trio_gossip.cli", "click", "rich"}
+def loaded(): return optional & {*sys.modules}
 with trio_gossip.start_member("a", "127.0.0.1:0"): print(*loaded())
 with trio_gossip.start_member("a", "127.0.0.1:0", control=sys.argv[1]): print(*loaded())
 """
     command = [sys.executable, "-c", program, str(socket_folder / "a.sock")]
-    assert subprocess.check_output(command, timeout=60) == b"\ntrio_gossip._control\n"
+    assert subprocess.check_output(command, timeout=60) == b"\ntrio_gossip._control.handlers\n"

@@ -27,9 +27,9 @@ def names(cluster):
 async def test_a_member_on_the_same_host_is_not_joined_automatically(
     set_default_ports, first, second
 ):
-    async with open_member("a", f"{HERE}:0", config=config_for(first)) as a:
+    async with open_member("a", f"{HERE}:0", config=config_for(first), plain=True) as a:
         set_default_ports(a.local.address.port)
-        async with open_member("b", HERE, config=config_for(second)) as b:
+        async with open_member("b", HERE, config=config_for(second), plain=True) as b:
             assert (names(a), names(b)) == (["a"], ["b"])
 
 

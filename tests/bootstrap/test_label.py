@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from tests.cli.processes import agent
-from trio_gossip import Config, ConfigError, open_member, start_member
+from trio_gossip import Config, ConfigError, JoinError, open_member, start_member
 from trio_gossip_transports import Key, Keyring
 
 pytestmark = pytest.mark.sockets
@@ -23,7 +23,8 @@ def names(cluster):
 @pytest.mark.parametrize("wire", ["native", "memberlist", "serf"])
 async def test_only_members_with_the_same_label_can_join(wire, has_keys):
     keyring = Keyring([Key.generate()]) if has_keys else None
-    settings = {"keyring": keyring, "config": Config.lan(name="x", wire=wire, leave_linger=0.0)}
+    config = Config.lan(name="x", wire=wire, leave_linger=0.0)
+    settings = {"keyring": keyring, "plain": not has_keys, "config": config}
     async with open_member("a", HERE, label="köln", **settings) as a:
         seeds = [a.local.address]
         for other in ("", "bonn"):
@@ -76,7 +77,8 @@ def test_threads_and_asyncio_take_a_label():
             return names(b)
 
     with start_member("a", HERE, label="shop") as a:
-        assert asyncio.run(join(a.local.address, "bank")) == ["b"]
+        with pytest.raises(JoinError):
+            asyncio.run(join(a.local.address, "bank"))
         assert asyncio.run(join(a.local.address, "shop")) == ["a", "b"]
 
 

@@ -31,9 +31,9 @@ async def test_members_on_one_host_find_each_other_without_seeds(a):
 @pytest.mark.long
 @pytest.mark.parametrize("bind", ["0.0.0.0", pytest.param("[::]", marks=needs_ipv6)])
 async def test_a_second_member_on_a_wildcard_bind_advertises_the_same_host(bind, set_default_ports):
-    async with open_member("a", f"{bind}:0") as a:
+    async with open_member("a", f"{bind}:0", cluster="shop") as a:
         set_default_ports(a.local.address.port)
-        async with open_member("b", bind) as b:
+        async with open_member("b", bind, cluster="shop") as b:
             assert b.local.address.host == a.local.address.host
             assert len(b.members()) == 2
 
@@ -77,7 +77,7 @@ async def test_an_unrelated_server_on_the_default_port_is_not_contacted(
         pytest.fail("a server without the UDP port cannot be a member")
 
     nursery.start_soon(trio.serve_listeners, serve, listeners)
-    async with open_member("b", HERE) as b:
+    async with open_member("b", HERE, cluster="shop") as b:
         assert b.is_ready
     assert "no search can find this member" in caplog.text
 
@@ -102,5 +102,5 @@ async def test_an_explicit_port_in_use_raises_instead_of_falling_back(a):
     advertising = Config.lan(name="b", advertise=Address("192.0.2.1", port))
     for settings in ({"bind": f"{HERE}:{port}"}, {"bind": HERE, "config": advertising}):
         with pytest.raises(OSError, match="in use"):
-            async with open_member("b", cluster="shop", **settings):
+            async with open_member("b", cluster="shop", plain=True, **settings):
                 raise AssertionError("the block must not be entered")

@@ -88,7 +88,10 @@ class Site:
         for name in names:
             self.workers[name] = host, application
             options = {"name": name, "cluster": application, "join": join}
-            options["keyring"] = self._keys.get(application)
+            if application in self._keys:
+                options["keyring"] = self._keys[application]
+            elif version == "new":  # the previous release is unencrypted without that argument
+                options["plain"] = True
             program = self._programs[host, version]
             os.write(program.stdin.fileno(), json.dumps(options).encode() + b"\n")
         self._wait(lambda: all(name in self.views for name in names))

@@ -85,7 +85,7 @@ async def test_a_silent_local_member_and_a_silent_seed_share_one_timeout(
         await silent.bind(("127.0.0.1", 0))
         silent.listen()
         set_default_ports(port := silent.getsockname()[1])
-        async with open_member("b", "127.0.0.1", join=[f"127.0.0.1:{port}"]):
+        async with open_member("b", "127.0.0.1", cluster="shop", join=[f"127.0.0.1:{port}"]):
             assert trio.current_time() - began[0] <= 2
 
 

@@ -100,12 +100,10 @@ def test_each_run_has_one_mark_for_all_its_workers_and_subprocesses(pytester):
 @pytest.mark.long
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells the owner of a port")
 @pytest.mark.parametrize(("is_other", "has_keys"), [(True, False), (False, False), (True, True)])
-async def test_members_without_keys_warn_of_another_user(
-    member, monkeypatch, caplog, is_other, has_keys
-):
+async def test_plain_members_warn_of_another_user(member, monkeypatch, caplog, is_other, has_keys):
     user = os.geteuid()
     monkeypatch.setattr(os, "geteuid", lambda: user + is_other)
-    keys = {"keyring": Keyring([Key(bytes(32))])} if has_keys else {}
+    keys = {"keyring": Keyring([Key(bytes(32))])} if has_keys else {"plain": True}
     is_warned = is_other and not has_keys
     async with member("a", "run", **keys), member("b", "run", **keys):
         assert (f"member a is a process of the user {user}" in caplog.text) is is_warned

@@ -294,7 +294,7 @@ async def test_a_hanging_read_does_not_hold_up_the_stop_and_the_watch_ends(tmp_p
     def is_watching():
         nurseries = trio.lowlevel.current_root_task().child_nurseries
         names = [task.name for nursery in nurseries for task in nursery.child_tasks]
-        return "certificate watch" in names
+        return "file watch" in names
 
     try:
         async with open_member("a", HERE, **MountedSecret(tmp_path, "a").options):

@@ -44,7 +44,7 @@ async def warnings_of(transport, caplog):
 async def test_an_exposed_address_without_encryption_logs_one_warning(host, caplog):
     [text] = await warnings_of(ListeningOn(host), caplog)
     assert f"listening on {Address(host, 7946)} without encryption" in text
-    assert "keyring=" in text
+    assert "keyring" in text
     assert "TRIO_GOSSIP_KEY " in text
     assert "env=True" in text
 

@@ -25,10 +25,8 @@ def warn_if_exposed(transport: Transport) -> None:
         return
     logger.warning(
         "listening on %s without encryption: anybody who can reach this port can list, forge and"
-        " remove members. Unless a firewall blocks untrusted hosts, start agents with --keyring or"
-        " --tls-packets; in programs, use open_member(keyring=...) or a TLSTransport with"
-        ' packets="streams". A program reads TRIO_GOSSIP_KEY and TRIO_GOSSIP_KEYRING only with'
-        " open_member(env=True)",
+        " remove members. Unless a firewall blocks untrusted hosts, give all members a keyring,"
+        " or send packets over TLS. A program reads TRIO_GOSSIP_KEY only with env=True",
         transport.local_address,
     )
 

@@ -16,7 +16,7 @@ from trio_gossip.services._state.store import Store
 THIS = SimpleNamespace(
     reconcile=reconcile, errors=errors, store=SharedStore, records=records, wire=wire
 )
-"""The modules of this version. Members exchange only bytes, so other versions can take part."""
+"""The modules that a member runs. Members exchange only bytes."""
 
 HOUR = 3600
 CLOCK_ERRORS = [0, 0, 0, -2 * HOUR, 2 * HOUR, -50, 50, 30 * HOUR]

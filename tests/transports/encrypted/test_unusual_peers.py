@@ -63,20 +63,9 @@ class RawOpener:
         self.acceptor.feed_untrusted(bytes((OPENER,)) + Key(K1).id + random)
         context = random + self.acceptor.outgoing[5:PREFACE_BYTES] + hashlib.sha256().digest()[:16]
         self.seal = streams._Direction(Key(K1), b"O", context).seal
-        self._open = streams._Direction(Key(K1), b"A", context).open
 
     def send(self, kind, data=b""):
         return self.acceptor.feed_untrusted(self.seal(kind, data))
-
-    def kinds_received(self):
-        """Return the kind of each record that the acceptor has sent."""
-        rest = self.acceptor.outgoing[PREFACE_BYTES:]
-        kinds = []
-        while rest:
-            end = 4 + int.from_bytes(rest[:4])
-            kinds.append(self._open(rest[:4], rest[4:end])[:1])
-            rest = rest[end:]
-        return kinds
 
 
 @pytest.fixture

@@ -1,9 +1,9 @@
-"""Warnings about environment variables that have no effect: unknown, overruled or replaced."""
+"""The environment variables that have no effect: unknown, overruled or replaced."""
 
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING, Any, NamedTuple, cast
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from trio_gossip._bootstrap.options.environment import (
     CONFIG_OPTION,
@@ -12,9 +12,9 @@ from trio_gossip._bootstrap.options.environment import (
     read_variable,
     unknown_variables,
 )
-from trio_gossip._bootstrap.options.option import PREFIX, hint, spellings
+from trio_gossip._bootstrap.options.option import PREFIX, hint, nearest, spellings
 from trio_gossip._bootstrap.options.settings import SETTINGS
-from trio_gossip._bootstrap.options.table import OPTIONS
+from trio_gossip._bootstrap.options.table import BY_NAME, OPTIONS
 from trio_gossip._model.addresses import Address, split_seeds
 from trio_gossip._model.errors import ConfigError
 from trio_gossip._util.text import visible
@@ -23,6 +23,10 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence
 
     from trio_gossip._bootstrap.options.option import Option
+
+_KEY_VARIABLES: Final = tuple(
+    BY_NAME[name].variable for name in ("key", "keyring", "tls-cert", "tls-key", "tls-ca")
+)
 
 
 class _EnvironmentValue(NamedTuple):
@@ -146,13 +150,30 @@ def _comparable(key: str, value: Any) -> object:
     return value
 
 
-def describe_unknown_variables() -> list[str]:
-    """Return a line for each variable that only looks like one of ours, without its value."""
-    # What to suggest for each word after the prefix. A later source overrides an earlier one.
+def _suggestions() -> dict[str, str]:
+    """Return what to suggest for each word after the prefix."""
+    # A later source overrides an earlier one.
     suggestions = {name: f"{PREFIX}SET={name}=VALUE" for name in SETTINGS}
     suggestions |= {name.removeprefix(PREFIX).lower(): name for name in OTHER_VARIABLES}
-    suggestions |= spellings(OPTIONS, lambda option: option.variable)
+    return suggestions | spellings(OPTIONS, lambda option: option.variable)
+
+
+def describe_unknown_variables() -> list[str]:
+    """Return a line for each variable that only looks like one of ours, without its value."""
+    suggestions = _suggestions()
     return [
         visible(f"unknown variable {name}{hint(rest, suggestions)}")
         for name, rest in sorted(unknown_variables().items())
     ]
+
+
+def key_variables() -> list[str]:
+    """Return the variables that are meant to give keys or certificates, even if empty or misspelt.
+
+    An unknown variable counts if one of those is the nearest to it.
+    """
+    names = [name for name in _KEY_VARIABLES if name in os.environ]
+    for name, rest in sorted(unknown_variables().items()):
+        if nearest(rest, _suggestions()) in _KEY_VARIABLES:
+            names.append(name)
+    return names

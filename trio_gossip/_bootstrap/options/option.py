@@ -117,7 +117,13 @@ def spellings(options: Iterable[Option], spell: Callable[[Option], str]) -> dict
     return guesses | names  # an option's own name overrides the same word as another's guess
 
 
+def nearest(wrong: str, known: Mapping[str, str]) -> str | None:
+    """Return the nearest of :func:`spellings`, or None if none is near."""
+    near = difflib.get_close_matches(translated(wrong), known, 1)
+    return known[near[0]] if near else None
+
+
 def hint(wrong: str, known: Mapping[str, str]) -> str:
     """Return the end of an error message that suggests the nearest of :func:`spellings`, if any."""
-    near = difflib.get_close_matches(translated(wrong), known, 1)
-    return f"; did you mean {known[near[0]]}?" if near else ""
+    spelling = nearest(wrong, known)
+    return "" if spelling is None else f"; did you mean {spelling}?"

@@ -1,0 +1,266 @@
+"""A member without keys is private, and refuses to start where that cannot work."""
+
+import pytest
+import trio
+
+from tests.bootstrap.options import QUICK
+from tests.cli.certificate_files import CA, issued
+from trio_gossip import ConfigError, JoinError, Key, Keyring, open_member
+from trio_gossip._bootstrap.snapshot_format import HEAD
+from trio_gossip._control import locations
+
+pytestmark = pytest.mark.sockets
+
+HERE = "127.0.0.1:0"
+ELSEWHERE = "192.0.2.1"
+
+
+@pytest.fixture
+def become_user(monkeypatch, tmp_path):
+    """Provide a function after which members find the key of another user."""
+
+    def become(name):
+        (tmp_path / name).mkdir(exist_ok=True)
+        monkeypatch.setattr(locations, "SHARED", (str(tmp_path / name),))
+        monkeypatch.setenv("LOCALAPPDATA", str(tmp_path / name))
+
+    become("first")
+    return become
+
+
+@pytest.fixture
+def snapshot_of(tmp_path):
+    """Provide a function that writes a snapshot with members at the given addresses."""
+
+    def write(*addresses):
+        path = tmp_path / "members.txt"
+        lines = [f"{address} peer-{number}" for number, address in enumerate(addresses)]
+        path.write_text("\n".join([HEAD, *lines, ""]))
+        return path
+
+    return write
+
+
+def member(name, bind=HERE, **arguments):
+    return open_member(name, bind, **QUICK, **arguments)
+
+
+async def error_of(error_type, name="b", **arguments):
+    """Return the text of the error with which a member refuses to start."""
+    with pytest.raises(error_type) as caught:
+        async with member(name, **arguments):
+            pytest.fail("the member has started")
+    return str(caught.value)
+
+
+def names(cluster):
+    return sorted(each.name for each in cluster.members())
+
+
+def is_encrypted(cluster):
+    return cluster._driver.transport.keyring is not None
+
+
+# -- who can join ----------------------------------------------------------------------
+
+
+async def test_the_members_of_one_user_join_each_other_with_encryption():
+    async with member("a") as a, member("b", join=[a.local.address]) as b:
+        assert names(b) == ["a", "b"]
+        assert is_encrypted(a)
+
+
+async def test_plain_members_join_each_other_without_encryption():
+    async with member("a", plain=True) as a, member("b", join=[a.local.address], plain=True) as b:
+        assert names(b) == ["a", "b"]
+        assert not is_encrypted(a)
+
+
+async def test_plain_does_not_turn_a_keyring_off():
+    async with member("a", plain=True, keyring=Keyring([Key.generate()])) as a:
+        assert is_encrypted(a)
+
+
+async def test_a_plain_member_cannot_join_a_default_one():
+    async with member("a") as a, member("b", plain=True) as b:
+        with pytest.raises(JoinError):
+            await b.join([a.local.address])
+        assert names(a) == ["a"]
+
+
+async def test_the_member_of_another_user_fails_at_its_start(become_user):
+    async with member("a") as a:
+        become_user("second")
+        assert "as the same user" in await error_of(JoinError, join=[a.local.address])
+        assert names(a) == ["a"]
+
+
+async def test_a_member_whose_seed_is_unencrypted_fails_at_its_start():
+    async with member("a", plain=True) as a:
+        assert "plain=True" in await error_of(JoinError, join=[a.local.address])
+
+
+async def test_one_seed_that_rejects_the_key_does_not_stop_a_member_that_has_joined():
+    async with (
+        member("a") as a,
+        member("odd", plain=True) as odd,
+        member("b", join=[odd.local.address, a.local.address]) as b,
+    ):
+        assert names(b) == ["a", "b"]
+
+
+# -- options that point to other hosts -------------------------------------------------
+
+FOR_OTHER_HOSTS = [
+    {"join": [ELSEWHERE]},
+    {"join": ["127.0.0.1:1", "seeds.invalid"]},
+    {"quorum": ["127.0.0.1", ELSEWHERE, "192.0.2.2"]},
+    {"advertise": ELSEWHERE},
+    {"bind": "0.0.0.0:7946"},
+    {"bind": f"{ELSEWHERE}:0"},
+]
+
+
+@pytest.mark.parametrize("arguments", FOR_OTHER_HOSTS, ids=str)
+async def test_an_option_for_other_hosts_needs_a_key(arguments):
+    text = await error_of(ConfigError, cluster="shop", **arguments)
+    (option,) = arguments
+    assert text.startswith(f"{option} ")
+    assert "trio-gossip keygen" in text
+    assert "plain=True" in text
+
+
+async def test_a_snapshot_with_another_host_needs_a_key(snapshot_of):
+    snapshot = snapshot_of("127.0.0.1:1", f"{ELSEWHERE}:7946")
+    text = await error_of(ConfigError, snapshot=snapshot)
+    assert text.startswith(f"snapshot lists a member at {ELSEWHERE}:7946")
+
+
+async def test_a_member_whose_snapshot_has_an_unencrypted_member_fails_at_its_start(snapshot_of):
+    async with member("peer-0", plain=True) as peer:
+        text = await error_of(JoinError, snapshot=snapshot_of(peer.local.address))
+    assert "plain=True" in text
+
+
+async def test_a_member_rejoins_by_a_snapshot_of_its_own_host(snapshot_of, caplog):
+    async with member("peer-0") as peer, member("b", snapshot=snapshot_of(peer.local.address)) as b:
+        with trio.fail_after(60):
+            await b.wait_member("peer-0")
+    assert caplog.messages == []
+
+
+# -- variables that were meant to give a key -------------------------------------------
+
+
+@pytest.mark.parametrize("plain", [False, True])
+@pytest.mark.parametrize(
+    ("variable", "value"),
+    [
+        ("TRIO_GOSSIP_KEYRING", ""),
+        ("TRIO_GOSSIP_TLS_CERT", ""),
+        ("TRIO_GOSSIP_KEY_FILE", "cluster.keys"),
+        ("TRIO_GOSSIP_KEYRNG", "cluster.keys"),
+        ("TRIO_GOSSIP_KYE", "secret"),
+        ("TRIO_GOSSIP_ENCRYPT", "secret"),
+        ("TRIOGOSSIP_KEY", "secret"),
+        ("TRIO_GOSSIP_TLS_CERT_FILE", "a.pem"),
+    ],
+)
+async def test_a_variable_that_gives_no_key_stops_the_start(monkeypatch, variable, value, plain):
+    monkeypatch.setenv(variable, value)
+    text = await error_of(ConfigError, env=True, plain=plain)
+    assert text.startswith(f"{variable} has given this member no keys")
+    assert "secret" not in text
+
+
+async def test_a_key_in_a_variable_that_the_program_does_not_read_stops_the_start(monkeypatch):
+    monkeypatch.setenv("TRIO_GOSSIP_KEY", Key.generate().text)
+    assert "pass env=True" in await error_of(ConfigError)
+
+
+async def test_other_unknown_variables_and_those_beside_a_key_stop_no_start(monkeypatch):
+    monkeypatch.setenv("TRIO_GOSSIP_JOINN", "a")
+    async with member("a", env=True) as a:
+        assert a.is_ready
+    monkeypatch.setenv("TRIO_GOSSIP_KEY_FILE", "cluster.keys")
+    async with member("a", env=True, keyring=Keyring([Key.generate()])) as a:
+        assert a.is_ready
+
+
+# -- unrelated programs on one host ----------------------------------------------------
+
+
+async def test_a_member_that_searches_its_host_needs_a_name():
+    assert 'cluster="shop"' in await error_of(ConfigError, bind="127.0.0.1")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "arguments",
+    [{"cluster": "shop"}, {"label": "shop"}, {"plain": True}, {"keyring": Keyring([bytes(32)])}],
+    ids=["name", "label", "plain", "keys"],
+)
+async def test_anything_that_sets_a_cluster_apart_lets_it_search(set_default_ports, arguments):
+    async with member("a", **arguments) as a:
+        set_default_ports(a.local.address.port)
+        async with member("b", "127.0.0.1", **arguments) as b:
+            assert names(b) == ["a", "b"]
+
+
+@pytest.mark.long
+async def test_a_named_member_stays_apart_from_an_unnamed_one_with_a_port(set_default_ports):
+    async with member("a") as a:
+        set_default_ports(a.local.address.port)
+        async with member("b", "127.0.0.1", cluster="shop") as b:
+            assert (names(a), names(b)) == (["a"], ["b"])
+
+
+@pytest.mark.long
+async def test_a_worker_of_another_user_does_not_start_beside_its_cluster(
+    set_default_ports, become_user
+):
+    async with member("a", cluster="shop") as a:
+        set_default_ports(a.local.address.port)
+        become_user("second")
+        assert "same user" in await error_of(JoinError, bind="127.0.0.1", cluster="shop")
+
+
+# -- certificates ----------------------------------------------------------------------
+
+
+@pytest.fixture
+def certified(tmp_path):
+    """Provide a function that returns the three TLS arguments for a name."""
+
+    def write(name):
+        leaf = issued(name)
+        blobs = {
+            "tls_cert": leaf.cert_chain_pems[0],
+            "tls_key": leaf.private_key_pem,
+            "tls_ca": CA.cert_pem,
+        }
+        paths = {option: tmp_path / f"{name}.{option}" for option in blobs}
+        for option, path in paths.items():
+            blobs[option].write_to_path(path)
+            path.chmod(0o600)
+        return paths
+
+    return write
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("plain", [False, True])
+async def test_certificates_alone_cover_packets_unless_the_member_is_plain(certified, plain):
+    async with (
+        member("a", plain=plain, **certified("a")) as a,
+        member("b", plain=plain, join=[a.local.address], **certified("b")) as b,
+    ):
+        await b.ping("a")
+        assert b._driver.transport.is_protected is not plain
+
+
+@pytest.mark.long
+async def test_a_member_with_certificates_fails_beside_unencrypted_packets(certified):
+    async with member("a", plain=True, **certified("a")) as a:
+        text = await error_of(JoinError, join=[a.local.address], **certified("b"))
+    assert "without TLS, set plain=True" in text
