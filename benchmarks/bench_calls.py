@@ -4,9 +4,9 @@ Each contender has two processes on loopback that echo 100 bytes: first one
 call at a time (median latency), then 64 concurrent calls (calls per second).
 CPU time is that of both processes for one call.
 
-trio-gossip runs ask and ask_any on trio, asyncio and threads, without
-encryption and with a keyring ("+keys"). grpc.aio uses a unary method without
-protobuf. ZeroMQ uses a DEALER and a ROUTER under asyncio. Without keys,
+trio-gossip runs ask and ask_any on trio, asyncio and threads, with
+plain=True and with a keyring ("+keys"). grpc.aio uses a unary method without
+protobuf. ZeroMQ uses a DEALER and a ROUTER under asyncio. Without encryption,
 trio-gossip also echoes a small pydantic model ("typed") and the same fields
 with ask_json. The row "timeout" is the typed call with a timeout, and the row
 "deadline" is a call of bytes with one. "grpc.sync" is synchronous gRPC with a
@@ -162,12 +162,15 @@ def drive_threads(calls):
 
 
 def member_arguments(kind, address):
+    # The rows without keys are compared with contenders that do not encrypt.
+    is_encrypted = kind.endswith("+keys")
     return {
         "name": "caller" if address else "server",
         "bind": "127.0.0.1:0",
         "join": [address] if address else [],
         "tags": {} if address else {"role": "echo"},
-        "keyring": Keyring([bytes(range(32))]) if kind.endswith("+keys") else None,
+        "keyring": Keyring([bytes(range(32))]) if is_encrypted else None,
+        "plain": not is_encrypted,
     }
 
 

@@ -5,6 +5,8 @@ Parts (--only):
       clock stops when the last member sees all others.
   memory: Resident memory of one agent, including shared libraries. The other
       99 members share a process.
+
+Neither part encrypts its traffic.
 """
 
 from __future__ import annotations
@@ -92,7 +94,8 @@ def memory(options: argparse.Namespace) -> None:
         addresses = children.request(others, "open", names=names)["addresses"]
         seed = addresses[names[0]]
         children.request(others, "join", seed=seed, expect=99)
-        agent = children.agent("agent", "--join", seed)
+        # The other members run on bare sockets, and memberlist's figures are unencrypted too.
+        agent = children.agent("agent", "--join", seed, "--plain")
         known: set[str] = set()
         alone = 0.0
         for child, line in children.read(30.0):

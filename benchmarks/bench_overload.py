@@ -15,6 +15,7 @@ from 16 callers in that process, since real surges come from many workers.
 Each server runs with its default limit and with a small one, which for grpc.aio
 is maximum_concurrent_rpcs. "trio.to_thread" is a trio handler that computes in
 trio.to_thread.run_sync. Each round has new processes. It needs two idle cores.
+trio-gossip encrypts its traffic, and grpc.aio does not.
 """
 
 from __future__ import annotations

@@ -67,7 +67,8 @@ async def open_ours(kind, address):
 
     name = "caller" if address else "server"
     seeds = [address] if address else []
-    async with open_member(name, bind="127.0.0.1:0", join=seeds) as cluster:
+    # The other contender does not encrypt either.
+    async with open_member(name, bind="127.0.0.1:0", join=seeds, plain=True) as cluster:
         cluster.answers("plain")(plain)
         cluster.answers(TYPED)(typed)
         await cluster.wait_member("server")

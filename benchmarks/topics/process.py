@@ -64,9 +64,11 @@ class Tally:
 
 class Ours:
     async def connect(self, stack, kind, name, address):
-        keyring = Keyring([bytes(range(32))]) if kind.endswith("+keys") else None
+        security = {"keyring": Keyring([bytes(range(32))])}
+        if not kind.endswith("+keys"):
+            security = {"plain": True}  # like Redis and NATS
         seeds = [address] if address else []
-        opening = open_member(name=name, bind="127.0.0.1:0", join=seeds, keyring=keyring)
+        opening = open_member(name=name, bind="127.0.0.1:0", join=seeds, **security)
         self._cluster = await stack.enter_async_context(opening)
         return str(self._cluster.local.address)
 
