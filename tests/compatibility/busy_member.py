@@ -1,7 +1,7 @@
 """A member of either version that makes traffic and reports it, until its input ends.
 
-Arguments: a name, the store, the address, the quorum (hosts with commas between them, or empty) and
-the seeds. Each line of output is ``[event, value]``. A line of input ends only the traffic.
+Arguments: a name, the store, the address, further options of ``open_member`` as JSON, and the
+seeds. Each line of output is ``[event, value]``. A line of input ends only the traffic.
 """
 
 import json
@@ -160,11 +160,9 @@ async def report_end_of_readiness(cluster):
     report("not ready")
 
 
-async def main(name, store, address, quorum, *seeds):
+async def main(name, store, address, further_options, *seeds):
     report("version", VERSION)
-    options = {"join": seeds, "keyring": "cluster.keys", "store": store, "tags": {"role": "web"}}
-    if quorum:
-        options["quorum"] = quorum.split(",")
+    options = {"join": seeds, "store": store, "tags": {"role": "web"}} | json.loads(further_options)
     async with open_member(name, address, **options) as cluster:
         cluster.answers(DOUBLE)(double)
         cluster.answers(REVERSE)(reverse)
