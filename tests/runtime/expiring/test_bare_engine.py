@@ -14,8 +14,8 @@ LARGEST = bytes(1024 * 1024)
 def test_a_bare_engine_neither_limits_the_values_nor_causes_a_warning(caplog):
     async def write_beside_a_bare_engine():
         async with (
-            open_member("a", "127.0.0.1:0") as a,
-            open_member("b", "127.0.0.1:0", join=[str(a.local.address)]) as b,
+            open_member("a", "127.0.0.1:0", plain=True) as a,
+            open_member("b", "127.0.0.1:0", join=[str(a.local.address)], plain=True) as b,
             open_driver(Config.lan(name="bare"), Address("127.0.0.1", 0)) as bare,
         ):
             await bare.command(bare.engine.join, a.local.address)
