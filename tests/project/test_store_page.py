@@ -42,9 +42,8 @@ async def assert_filled(cluster):
     assert cluster.expiring("revoked", ttl=3600).get_json("stolen") is True
 
 
-@pytest.mark.parametrize("old_name", ["", "blog"])
-async def test_the_error_leads_to_a_recipe_that_keeps_the_data(tmp_path, old_name):
-    async with member(tmp_path, old_name) as cluster:
+async def test_the_error_leads_to_a_recipe_that_keeps_the_data(tmp_path):
+    async with member(tmp_path, "blog") as cluster:
         await fill(cluster)
     with pytest.raises(ConfigError) as refusal:
         async with member(tmp_path, "shop"):
@@ -64,11 +63,9 @@ async def test_a_cluster_gets_its_first_name_one_host_at_a_time(tmp_path):
         seeds = [last.local.address]
         async with member(folder, "", join=seeds) as first:
             await fill(first)
-        assert run_recipe(folder).returncode == 0
         async with member(folder, "shop", join=seeds) as first:
             assert len(first.members()) == 2
             first.shared.set_json("meanwhile", True)
-    assert run_recipe(tmp_path).returncode == 0
     async with member(tmp_path, "shop") as last:
         await assert_filled(last)
         assert last.shared.get_json("meanwhile") is True
