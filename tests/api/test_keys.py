@@ -312,6 +312,21 @@ async def test_a_removal_is_refused_while_a_member_is_failed(sealed, way_out):
     assert sealed.rings["b"].list() == (NEW,)
 
 
+@pytest.mark.long
+async def test_a_removal_is_refused_on_a_member_that_started_after_the_failure(sealed):
+    a, _ = await sealed.cluster("ab", NEW, OLD)
+    await sealed.kill("b")
+    await soon(a.wait_member, "b", state="failed")
+    c = await sealed.sealed("c", NEW, OLD)
+    await c.join([seed_of("a")])
+    await sealed.wait_agreed([a, c])
+    with pytest.raises(KeyChangeError, match="a: it lists a failed member: b"):
+        await soon(c.keys.remove, OLD)
+    await soon(c.forget, "b")
+    await soon(c.keys.remove, OLD)
+    assert sealed.rings["a"].list() == (NEW,)
+
+
 async def test_a_member_that_has_left_does_not_hold_up_a_removal(sealed):
     a, b = await sealed.cluster("ab", NEW, OLD)
     await b.leave()

@@ -124,7 +124,7 @@ class SerfKeys(Service):
         elif operation is KeyOperation.USE:
             store.use(key_id)
         else:
-            store.remove(key_id, leaked=False)
+            store.remove(key_id, leaked=True)  # Serf has no grace period
 
     def _secrets(self) -> tuple[bytes, ...]:
         """Return the key material, primary key first, as Serf's listing requires."""
