@@ -17,5 +17,5 @@ def test_promtool_accepts_the_config_and_the_alert_rules():
 
 @pytest.mark.needs("Compose")
 def test_docker_compose_accepts_the_compose_file():
-    variables = os.environ | {TOKEN: SECRET}
+    variables = os.environ | {TOKEN: SECRET, "TRIO_GOSSIP_KEY": SECRET}
     tool("docker-compose", "-f", FILES / "compose.yaml", "config", "--quiet", env=variables)

@@ -1,4 +1,4 @@
-"""A member that revokes and checks tokens, and runs on version 0.8 too.
+"""A member that revokes and checks tokens.
 
 The argument is a JSON object with the arguments of ``open_member``. Each line of the input is a
 command, and gets one line of JSON in response.
