@@ -105,9 +105,14 @@ async def test_the_readme_test():
     await output_of("-m", "pytest", "test_orders.py")
 
 
-async def test_the_readme_program_sees_a_crash_and_leaves_at_ctrl_c(start):
+async def make_keys_for_both_systems():
+    """Write ``cluster.keys``, because the users of Windows and Linux have different keys."""
     await command("keygen", "--out", "cluster.keys")
     Path("cluster.keys").chmod(0o600)  # Wine shows the ACL as 0750, which Linux members refuse
+
+
+async def test_the_readme_program_sees_a_crash_and_leaves_at_ctrl_c(start):
+    await make_keys_for_both_systems()
     a = await start(WINDOWS, "-c", MEMBER, "a", "127.0.0.1:7001")
     await says(a, "this is a")
     b = await start(LINUX, "-c", MEMBER, "b", "127.0.0.1:7002", "127.0.0.1:7001")
@@ -184,7 +189,8 @@ async def test_an_agent_with_hooks_and_the_commands(start):
     Path("hooks/event.cmd").write_text("@echo hook ran\r\n")
     hooks = ["--answer", rf'up="Z:{WINDOWS[1]}" hooks\upper.py', "--on-event", r"hooks\event.cmd"]
     hooks += ["--answer", f'flood="Z:{WINDOWS[1]}" -c "while True: print(100_000 * chr(65))"']
-    agent = (*CLI, "agent", "--json", "--bind", ANY_PORT)
+    await make_keys_for_both_systems()
+    agent = (*CLI, "agent", "--json", "--bind", ANY_PORT, "--keyring", "cluster.keys")
     a = await start(WINDOWS, *agent, "--name", "a", *hooks)
     address = (await a.event("started"))["address"]
     b = await start(LINUX, *agent, "--name", "b", "--join", address, "--no-control")
@@ -201,6 +207,20 @@ async def test_an_agent_with_hooks_and_the_commands(start):
     await b.member_event("member_left", "a")
     assert await monitor.end() == 2
     assert b"Traceback" not in monitor.errors
+
+
+async def test_processes_of_one_user_join_without_keys_and_an_unencrypted_one_is_refused(start):
+    agent = (*CLI, "agent", "--json", "--bind", ANY_PORT, "--no-control")
+    a = await start(WINDOWS, *agent, "--name", "a")
+    address = (await a.event("started"))["address"]
+    await start(WINDOWS, *agent, "--name", "b", "--join", address)
+    await a.member_event("member_joined", "b")
+
+    unencrypted = await start(LINUX, *agent, "--name", "c", "--plain")
+    address = (await unencrypted.event("started"))["address"]
+    code, _, errors = await run(*agent, "--name", "d", "--join", address)
+    assert code != 0
+    assert "plain" in errors
 
 
 async def test_the_control_file_is_private_and_ends_with_its_process(start):
