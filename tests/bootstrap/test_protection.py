@@ -161,6 +161,7 @@ async def test_a_member_rejoins_by_a_snapshot_of_its_own_host(snapshot_of, caplo
         ("TRIO_GOSSIP_KEY_FILE", "cluster.keys"),
         ("TRIO_GOSSIP_KEYRNG", "cluster.keys"),
         ("TRIO_GOSSIP_KYE", "secret"),
+        ("TRIO_GOSSIP_CLUSTER_KEY", "secret"),
         ("TRIO_GOSSIP_ENCRYPT", "secret"),
         ("TRIOGOSSIP_KEY", "secret"),
         ("TRIO_GOSSIP_TLS_CERT_FILE", "a.pem"),

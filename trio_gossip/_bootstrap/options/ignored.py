@@ -170,10 +170,10 @@ def describe_unknown_variables() -> list[str]:
 def key_variables() -> list[str]:
     """Return the variables that are meant to give keys or certificates, even if empty or misspelt.
 
-    An unknown variable counts if one of those is the nearest to it.
+    An unknown variable counts if its name has the word KEY, or one of those is the nearest to it.
     """
     names = [name for name in _KEY_VARIABLES if name in os.environ]
     for name, rest in sorted(unknown_variables().items()):
-        if nearest(rest, _suggestions()) in _KEY_VARIABLES:
+        if "key" in rest.lower() or nearest(rest, _suggestions()) in _KEY_VARIABLES:
             names.append(name)
     return names
