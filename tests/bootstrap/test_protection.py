@@ -5,7 +5,7 @@ import trio
 
 from tests.bootstrap.options import QUICK
 from tests.cli.certificate_files import CA, issued
-from trio_gossip import ConfigError, JoinError, Key, Keyring, open_member
+from trio_gossip import ConfigError, JoinError, Key, KeyChangeError, Keyring, open_member
 from trio_gossip._bootstrap.snapshot_format import HEAD
 from trio_gossip._control import locations
 
@@ -109,6 +109,12 @@ async def test_one_seed_that_rejects_the_key_does_not_stop_a_member_that_has_joi
         assert names(b) == ["a", "b"]
 
 
+async def test_a_rotation_of_the_users_key_is_refused_with_the_cure():
+    async with member("a") as a:
+        with pytest.raises(KeyChangeError, match="start all members with keyring="):
+            await a.keys.install(Key.generate())
+
+
 # -- options that point to other hosts -------------------------------------------------
 
 FOR_OTHER_HOSTS = [
@@ -176,6 +182,11 @@ async def test_a_variable_that_gives_no_key_stops_the_start(monkeypatch, variabl
 
 async def test_a_key_in_a_variable_that_the_program_does_not_read_stops_the_start(monkeypatch):
     monkeypatch.setenv("TRIO_GOSSIP_KEY", Key.generate().text)
+    assert "pass env=True" in await error_of(ConfigError)
+
+
+async def test_seeds_in_a_variable_that_the_program_does_not_read_stop_the_start(monkeypatch):
+    monkeypatch.setenv("TRIO_GOSSIP_JOIN", ELSEWHERE)
     assert "pass env=True" in await error_of(ConfigError)
 
 

@@ -132,7 +132,7 @@ async def test_members_with_certificates_find_each_other(start, hosts, tmp_path,
 async def test_members_find_each_other_while_keys_and_a_label_are_introduced(start, hosts, rounds):
     def options(step):
         plain = {"accept_plain": step < 3, "send_plain": step < 2}
-        return {"key": KEY, "label": "live", **plain} if step else {}
+        return {"key": KEY, "label": "live", **plain} if step else {"plain": True}
 
     await start("a", hosts[0], **options(rounds[0]))
     b = await start("b", hosts[1], join=[hosts[0]], **options(rounds[1]))
@@ -148,7 +148,7 @@ async def test_several_workers_advertise_one_host_with_their_own_ports(start, ho
 @pytest.mark.parametrize(("join", "is_logged"), [(1, True), (0, False), (None, False)])
 async def test_a_script_that_reaches_nobody_says_so(hosts, caplog, join, is_logged):
     async with open_member(
-        "script", hosts[0], join=[] if join is None else [hosts[join]]
+        "script", hosts[0], cluster="shop", join=[] if join is None else [hosts[join]]
     ) as script:
         script.publish("news", b"hello")
     assert ("its messages were not delivered" in caplog.text) is is_logged
@@ -163,7 +163,7 @@ async def test_a_seed_that_can_never_be_valid_is_reported_and_does_not_stop_othe
         "seed ${SEEDS}: not a valid host name, because of '$'; it is not retried"
     ]
     with pytest.raises(JoinError, match="not a valid host name"):
-        async with open_member("c", hosts[2], join=["${SEEDS}"]):
+        async with open_member("c", hosts[2], cluster="shop", join=["${SEEDS}"]):
             pass
 
 
@@ -195,15 +195,15 @@ async def name_server(monkeypatch, record):
 
 
 async def test_srv_records_give_the_hosts_and_ports_of_a_seed(start, hosts, monkeypatch):
-    a = await start("a", "127.0.0.1:0")
+    a = await start("a", "127.0.0.1:0", KEY)
     async with name_server(monkeypatch, f"0 0 {a.local.address.port} localhost."):
-        b = await start("b", "127.0.0.1:0", join=["dnssrv+_gossip._tcp.shop.invalid."])
+        b = await start("b", "127.0.0.1:0", KEY, join=["dnssrv+_gossip._tcp.shop.invalid."])
     assert names(b) == ["a", "b"]
 
 
 async def test_an_srv_record_without_a_target_leads_nowhere(start, monkeypatch, caplog):
     async with name_server(monkeypatch, "0 0 0 ."):
-        await start("b", "127.0.0.1:0", join=["dnssrv+_gossip._tcp.localhost."])
+        await start("b", "127.0.0.1:0", KEY, join=["dnssrv+_gossip._tcp.localhost."])
     assert "the service is not available" in caplog.text
 
 
