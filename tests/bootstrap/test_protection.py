@@ -187,7 +187,7 @@ async def test_a_key_in_a_variable_that_the_program_does_not_read_stops_the_star
 
 async def test_seeds_in_a_variable_that_the_program_does_not_read_stop_the_start(monkeypatch):
     monkeypatch.setenv("TRIO_GOSSIP_JOIN", ELSEWHERE)
-    assert "pass env=True" in await error_of(ConfigError)
+    assert "pass env=True" in await error_of(ConfigError, bind="127.0.0.1", cluster="shop")
 
 
 async def test_other_unknown_variables_and_those_beside_a_key_stop_no_start(monkeypatch):
