@@ -370,7 +370,7 @@ async def test_a_task_of_the_member_that_outlives_its_nursery_opens_no_connectio
     with pytest.raises(ClusterStoppedError):
         await a._driver.rpc_client.ask(scene.b.local, "forever", b"")
     with pytest.raises(ClusterStoppedError):
-        await first_join(a, ["10.0.0.2"])
+        await first_join(a, ["10.0.0.2"], pytest.fail)
 
 
 @pytest.mark.history(6, quick=0)

@@ -77,7 +77,7 @@ async def test_a_restart_on_another_port_joins_once_its_name_is_released(
 ):
     async with gossip_network.clusters("a", "b", "c", wire=wire) as (a, *_):
         b = await gossip_network.restart("b", port=8000, join=())
-        await first_join(b, [a.local.address])
+        await first_join(b, [a.local.address], pytest.fail)
         assert "and is released in about half a minute; retrying in the" in caplog.text
         await gossip_network.run_for(120)
         assert a.member("b").address.port == 8000
@@ -108,7 +108,7 @@ async def test_a_name_conflict_is_reported_when_the_isolated_holder_returns(goss
         open_cluster(config, transport) as twin,
     ):
         fault = gossip_network.isolate("b")
-        await first_join(twin, [a.local.address])
+        await first_join(twin, [a.local.address], pytest.fail)
         fault.end()
         with twin.events() as events, trio.fail_after(60):
             assert isinstance(await anext(events), NameConflict)

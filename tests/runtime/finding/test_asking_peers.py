@@ -4,7 +4,8 @@ from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
 from trio_gossip import Config
-from trio_gossip._runtime.finding.refusals import ESTABLISHED, PEERS_ASKED, RefusalJudge
+from trio_gossip._runtime.finding.refusals import ESTABLISHED, RefusalJudge
+from trio_gossip.services._finding.canvass import PEERS_ASKED
 
 
 async def test_peers_that_say_no_do_not_make_a_member_ask_the_whole_cluster():

@@ -8,7 +8,7 @@ import trio
 
 from tests.tiers import first_in_ci
 from trio_gossip import JoinError, open_member
-from trio_gossip._runtime.finding.refusals import PEERS_ASKED
+from trio_gossip.services._finding.canvass import PEERS_ASKED
 
 pytestmark = pytest.mark.long
 

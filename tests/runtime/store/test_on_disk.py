@@ -17,7 +17,7 @@ from tests.compatibility.mixed import PATIENCE
 from tests.tiers import slow
 from trio_gossip import Config, ConfigError, open_member, serve_cluster, start_member
 from trio_gossip._bootstrap import member as bootstrap
-from trio_gossip._bootstrap.first_join import first_join
+from trio_gossip._bootstrap.start import wait_for_start
 from trio_gossip._runtime.store import keeper, writer
 from trio_gossip._runtime.store.file import StoreFile
 from trio_gossip._runtime.store.location import Location
@@ -103,13 +103,13 @@ async def test_a_file_that_arrives_too_late_to_be_judged_is_not_refilled(path, m
 
 async def test_a_block_begins_with_what_a_worker_saved_during_the_join(path, monkeypatch):
     async def join_slowly(*_, **__):
-        monkeypatch.setattr(bootstrap, "first_join", first_join)
+        monkeypatch.setattr(bootstrap, "wait_for_start", wait_for_start)
         async with member(path) as old:
             old.shared.set("key", b"last words")
 
     monkeypatch.setattr(writer, "READ_SECONDS", 3600.0)
     monkeypatch.setattr(keeper, "REFRESH_SECONDS", PATIENCE)
-    monkeypatch.setattr(bootstrap, "first_join", join_slowly)
+    monkeypatch.setattr(bootstrap, "wait_for_start", join_slowly)
     async with member(path) as cluster:
         assert cluster.shared.get("key") == b"last words"
 
