@@ -41,6 +41,12 @@ def is_request_to_stop(error: BaseException) -> bool:
     return others is None or others.subgroup(KeyboardInterrupt) is not None
 
 
+def is_successful_exit(error: BaseException) -> bool:
+    """Return whether an exception only stands for ``sys.exit(0)``."""
+    reasons = [inner for inner in errors_in(error) if not isinstance(inner, trio.Cancelled)]
+    return bool(reasons) and all(map(_is_orderly_end, reasons))
+
+
 def _is_orderly_end(error: BaseException) -> bool:
     if isinstance(error, SystemExit):
         return error.code in (0, None)
