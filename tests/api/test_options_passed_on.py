@@ -173,6 +173,7 @@ def test_each_option_of_a_replica_is_passed_on_and_saving_without_a_store_warns(
         with monkeypatch.context() as patch:
             patch.setattr(driver_of(a), "store", "the store")
             await replicate()
+            await replicate(save=False)
             await replicate(timeout=None, save=True)
         await replicate(timeout=5, required=False)
         assert "kept only in memory" not in caplog.text
@@ -180,6 +181,7 @@ def test_each_option_of_a_replica_is_passed_on_and_saving_without_a_store_warns(
 
     run_alone(loop, main)
     assert starts == [
+        (60, True, "the store"),
         (60, True, None),
         (None, True, "the store"),
         (5, False, None),

@@ -74,7 +74,7 @@ class Outcome(IntEnum):
     READ = 7
     """From the caller: the payload is the number of bytes that a stream's reader has taken."""
     CUT = 8
-    """The member has ended a streaming call, because its drain has run out of time."""
+    """The member has ended a call, because its drain has run out of time."""
     STAMPS = 9
     """From the caller: the payload holds the deadlines of requests that follow."""
     SENT_BACK = 10

@@ -17,7 +17,8 @@ class Work:
         self.left = 1
         self.is_cut = False
         self._draining = draining
-        draining.add_intake("calls", lambda: self.left, cut=self._cut)
+        draining.add_intake("calls", lambda: self.left)
+        draining.add_cutter(self._cut)
 
     def _cut(self):
         self.is_cut = True
@@ -171,6 +172,62 @@ async def test_work_that_the_interrupt_has_cancelled_is_reported_as_cut_off(
     work.end()
     await host.draining.drain()
     assert "cut off unfinished work (calls: 1)" in caplog.text
+
+
+@pytest.mark.parametrize("how", ["timeout", "sigterm", "cut short"])
+async def test_unfinished_work_is_cut_before_the_last_flush(host, autojump_clock, how):
+    work = Work(host.draining)
+    flushes = []
+
+    async def flush():
+        flushes.append((work.is_cut, host.draining.is_working))
+
+    host.draining.add_output("writes", lambda: 0, flush)
+    if how == "sigterm":
+        await host.draining.finish_work()
+    elif how == "cut short":
+        host.draining.cut_short(outputs=False)
+    await host.draining.drain()
+    assert flushes[-1] == (True, False)
+
+
+@pytest.mark.parametrize("has_sigterm", [False, True])
+@pytest.mark.parametrize(("work_share", "total_share"), [(0.25, 1), (0.95, 1.075), (9, 1.125)])
+async def test_a_flush_that_hangs_gets_the_time_that_is_left_but_at_least_its_share(
+    host, autojump_clock, has_sigterm, work_share, total_share
+):
+    async def end_work():
+        await trio.sleep(work_share * CONFIG.drain_timeout)
+        work.end()
+
+    async def flush():
+        if not host.draining.is_working:
+            await trio.sleep_forever()
+
+    work = Work(host.draining)
+    host.draining.add_output("writes", lambda: 1, flush)
+    host.nursery.start_soon(end_work)
+    began = trio.current_time()
+    if has_sigterm:
+        await host.draining.finish_work()
+    await host.draining.drain()
+    assert trio.current_time() - began == pytest.approx(total_share * CONFIG.drain_timeout)
+    assert work.is_cut == (work_share > 1)
+
+
+async def test_a_rejoin_during_the_last_flush_forgets_the_work_that_was_cut(host, autojump_clock):
+    work = Work(host.draining)
+    unflushed = ["write"]
+    host.draining.add_output("writes", unflushed.__len__, trio.sleep_forever)
+    acked = await begin(host.nursery, host.draining.leave)
+    await trio.sleep(CONFIG.drain_timeout * (1 + LAST_FLUSH_SHARE / 2))
+    assert work.is_cut
+    host.draining.resume()
+    work.end()
+    unflushed.clear()
+    await host.draining.drain()
+    await wait_all_tasks_blocked()
+    assert (acked, host.counters, host.commands) == ([0], {}, [])
 
 
 async def test_a_second_leave_waits_for_the_running_drain_and_keeps_its_deadline(

@@ -86,6 +86,19 @@ async def test_a_call_that_exceeds_the_drain_timeout_is_cut_off_and_logged(three
 
 
 @pytest.mark.long
+async def test_a_member_without_a_replica_goes_on_answering_after_leave_alone(three):
+    web, a, _ = three
+
+    async def leave():
+        await trio.sleep(0.1)
+        await a.leave()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(leave)
+        assert await web.ask("a", "work", b"20") == b"a"
+
+
+@pytest.mark.long
 async def test_a_handler_may_call_leave(gossip_network, three):
     web, a, _ = three
 

@@ -36,7 +36,7 @@ class Excuse(Enum):
     )
     UNPUBLISHED = (
         "The program changes the state without publishing, after the heir has taken it."
-        " Only a snapshot would show that, and a drain that is cut takes none."
+        " Only a snapshot would show that, and a drain without a last flush takes none."
     )
 
     # Reports although a holder that stays has the state.

@@ -139,12 +139,16 @@ class Drain:
 
     def __init__(self):
         self.has_begun = False
+        self.is_final = False
         self.is_working = False
         self.count = self.flush = self.risk = None
         self._listeners = []
 
     def add_listener(self, listener):
         self._listeners.append(listener)
+
+    def add_cutter(self, _cut):
+        pass
 
     def add_output(self, _kind, count, flush, describe_risk):
         self.count = count

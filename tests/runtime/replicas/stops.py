@@ -172,8 +172,7 @@ class Stops:
             return
 
         account.began = self.network.now
-        keeps_last_flush = stop.how in ("sigterm", "skip work")
-        account.is_cut = stop.how == "skip all" or (stop.hangs and not keeps_last_flush)
+        account.is_cut = stop.how == "skip all"
         account.is_rushed = stop.how == "skip all" and stop.cut_after < DRAIN_SECONDS / 2
         draining = holder.member._driver.draining
         async with trio.open_nursery() as nursery:

@@ -33,27 +33,26 @@ async def begin_leave(process):
         await process.cluster.leave()
 
 
-@pytest.mark.parametrize("how", ["leave", "block", "error", "skip all"])
 @pytest.mark.parametrize(
     ("save", "loss"),
     [(True, "the changes since its last save"), (False, "the changes that only this member has")],
 )
-def test_the_last_holder_says_what_it_may_lose(how, save, loss):
-    history = play(Stop(how), save=save)
+def test_the_last_holder_says_what_it_may_lose_if_the_last_flush_is_skipped(save, loss):
+    history = play(Stop("skip all"), save=save)
     assert history.accounts[0].reports == [f"replica 'words' may lose {loss}: {CAUSE}"]
 
 
-def test_a_write_that_is_answered_just_before_the_cut_misses_the_periodic_save():
-    history = play(Stop("block"))
-    assert lost_writes(history.accounts, history.saved)
-    assert not unreported_losses(history.accounts, history.saved)
+def test_a_write_that_is_answered_just_before_the_cut_is_saved():
+    history = Stops(0, [Stop("block")], save=True, writes=0).play()
+    assert history.saved == history.accounts[0].answered == {b"w0"}
 
 
 @pytest.mark.parametrize(
     "stops",
     [
         pytest.param([Stop("leave"), None], id="a holder stays"),
-        pytest.param([Stop("sigterm")], id="SIGTERM keeps time for the last flush"),
+        *(pytest.param([Stop(how)], id=how) for how in ("leave", "block", "error", "sigterm")),
+        pytest.param([Stop("block", has_rejoined=True)], id="after a rejoin"),
         pytest.param([Stop("skip work")], id="only the work is skipped"),
         pytest.param([Stop("block", hangs=False)], id="no call hangs"),
     ],
@@ -65,18 +64,18 @@ def test_a_stop_without_a_risk_is_quiet(stops):
 
 
 def test_holders_that_stop_together_do_not_rely_on_each_other():
-    history = play(Stop("block"), Stop("block"))
+    history = play(Stop("block"), Stop("block"), save=False)
     assert all(account.reports for account in history.accounts)
 
 
 @pytest.mark.parametrize("heir", [Stop("sigterm", 4.5, hangs=False), Stop("kill", 4.5)])
 def test_an_heir_that_has_gone_does_not_count(heir):
-    history = Stops(0, [Stop("block"), heir], save=True, writes=0).play()
+    history = Stops(0, [Stop("block"), heir], save=False, writes=0).play()
     assert history.accounts[0].reports
 
 
 def test_a_save_before_a_rejoin_does_not_count():
-    assert play(Stop("block", has_rejoined=True)).accounts[0].reports
+    assert play(Stop("skip all", has_rejoined=True)).accounts[0].reports
 
 
 def test_the_last_holder_warns_again_just_after_a_rejoin():
@@ -86,8 +85,14 @@ def test_the_last_holder_warns_again_just_after_a_rejoin():
     ]
 
 
-def test_an_heir_that_is_killed_at_the_last_moment_goes_unnoticed():
+def test_the_last_flush_notices_an_heir_that_is_killed_at_the_last_moment():
     history = play(Stop("block"), Stop("kill", 7.99), save=False)
+    assert lost_writes(history.accounts, history.saved)
+    assert not unreported_losses(history.accounts, history.saved)
+
+
+def test_an_heir_that_is_killed_just_before_the_last_flush_is_skipped_goes_unnoticed():
+    history = play(Stop("skip all"), Stop("kill", 5.99), save=False)
     excuses = unreported_losses(history.accounts, history.saved)
     assert set(excuses.values()) == {Excuse.HEIR_ENDS_UNNOTICED}
 
@@ -101,7 +106,7 @@ def test_a_third_holder_is_not_known_to_have_the_state_of_an_heir_that_has_left(
     heir = Stop("sigterm", 4.5, hangs=False)
     excuses = []
     for others in ([heir, None], [None, heir]):  # the ranking makes one of them the heir
-        history = Stops(0, [Stop("block"), *others], save=False, writes=0).play()
+        history = Stops(0, [Stop("skip all"), *others], save=False, writes=0).play()
         excuses += false_reports(history.accounts).values()
     assert excuses == [Excuse.HEIR_IS_GONE]
 
@@ -133,7 +138,7 @@ async def test_an_heir_that_does_not_confirm_the_last_flush_does_not_count(gossi
         add_hanging_work(a)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(site.terminate, a)
-            await trio.sleep(6.9)
+            await trio.sleep(7.9)
             gossip_network.cut("a", "b")
         assert risks(caplog)
 

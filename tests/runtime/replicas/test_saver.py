@@ -24,17 +24,17 @@ THEIRS = snapshot_of(b"theirs")
 # -- starting ---------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("save", [False, True])
+@pytest.mark.parametrize("save", [None, False, True])
 @pytest.mark.parametrize("path", [None, "gossip.db"])
-async def test_a_replica_is_saved_only_on_request_and_warns_if_there_is_no_store(
+async def test_a_store_saves_a_replica_unless_told_not_to_and_a_request_without_one_warns(
     gossip_network, caplog, save, path
 ):
     process = Process("a")
     async with gossip_network.cluster("a", store=path) as process.cluster:
         await process.replicate(save=save)
         is_saved = process.replica._replicator._saver is not None
-    assert is_saved == (save and path is not None)
-    assert ("is kept only in memory" in caplog.text) == (save and path is None)
+    assert is_saved == (save is not False and path is not None)
+    assert ("is kept only in memory" in caplog.text) == (save is True and path is None)
 
 
 async def test_a_start_waits_for_the_saved_state_however_slow_its_merge_is(

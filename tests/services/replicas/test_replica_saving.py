@@ -2,7 +2,7 @@
 
 import pytest
 
-from trio_gossip.services._replicas.saving import RESTS_MAX, Listing, Save, Saving
+from trio_gossip.services._replicas.saving import KEPT_AT_STOP, RESTS_MAX, Listing, Save, Saving
 
 OURS = Save(b"state", b"ours", frozenset())
 
@@ -24,6 +24,11 @@ def test_a_member_rests_only_while_its_peers_keep_changing_the_file(saving):
     assert not saving.look(listing(6, first="peer"))
     assert not saving.look(listing(7, second="peer"))
     assert saving.look(listing(7, second="peer"))
+
+
+def test_only_a_limited_number_of_the_newest_snapshots_are_kept_at_a_stop(saving):
+    saving.look(listing(99, **{f"d{number}": "me" for number in range(KEPT_AT_STOP + 2)}))
+    assert saving.listing.savers.keys() - saving.newest == {b"d0", b"d1"}
 
 
 def test_the_save_of_a_stranger_is_no_reason_to_rest(saving):

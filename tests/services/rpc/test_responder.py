@@ -93,6 +93,26 @@ def test_a_drain_cuts_only_streams_that_are_read_and_do_not_wait_for_it(slots, s
     assert server.cancelled == [cancelled, read]
 
 
+def test_a_cut_call_is_cancelled_and_gets_no_answer_if_its_handler_ends_anyway(slots, server):
+    feed(server, *(Ask(number, "work", b"") for number in (8, 16, 24)), Withdraw(16))
+    server.started[24].is_exempt = True
+    slots.cut_calls()
+    slots.cut_calls()
+    server.finish(server.started[8], Outcome.ANSWERED, b"late")
+    assert outcomes(server) == [(8, Outcome.CUT)]
+    assert server.cancelled == [16, 8]
+
+
+def test_a_cut_refuses_the_calls_that_cannot_start_any_more(slots, full):
+    feed(full, AwaitPlace(816, "work", PAYLOAD_MAX), AwaitPlace(824, "work", PAYLOAD_MAX))
+    assert outcomes(full) == [(816, Outcome.FREE)]
+    slots.cut_calls()
+    refused = [(number, Outcome.BUSY) for number in (824, 800, 808)]
+    assert outcomes(full) == [*refused, (816, Outcome.CUT)]
+    assert full.is_idle
+    assert (full.held, full.reassembling, full.started) == (0, 0, {})
+
+
 def test_a_ping_gets_the_status_and_starts_no_handler(server):
     feed(server, Ask(CONTROL, "work", b""))
     assert outcomes(server) == [(CONTROL, Outcome.FREE)]

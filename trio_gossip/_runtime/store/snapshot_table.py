@@ -48,10 +48,12 @@ def listing_of(database: Connection, identity: bytes | None, name: str) -> Listi
     last_id = 0
     largest = 0
     if _exists(database):
-        query = "SELECT id, digest, member, length(snapshot) FROM snapshots WHERE name = ?"
+        query = (
+            "SELECT id, digest, member, length(snapshot) FROM snapshots WHERE name = ? ORDER BY id"
+        )
         for row_id, digest, member, size in database.execute(query, (name,)).fetchall():
             savers[digest] = member
-            last_id = max(last_id, row_id)
+            last_id = row_id
             largest = max(largest, size)
     return Listing(identity, savers, last_id, largest)
 

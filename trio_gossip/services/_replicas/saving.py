@@ -3,6 +3,10 @@
 The workers of a host share the file. A save replaces only snapshots that its member has merged, so
 the file never loses a write, whoever else uses it. Usually it has one snapshot.
 
+A program that stops may clear its state at any moment, as in a ``finally`` block, or when it gives
+up waiting for ``leave``. So a member that drains or has left *adds* its snapshots to the file, and
+replaces only the oldest. The next member that merges them folds them into one.
+
 Each worker looks at the file once in a *pause*. If a peer has saved since its last look, it rests:
 that peer has its published writes too. So a busy host writes about once in a pause, however many
 workers it has, and nobody has to be elected.
@@ -28,6 +32,11 @@ RESTS_MAX: Final = 59
 It then saves all the same, because they may lack a change that it has not published.
 """
 
+KEPT_AT_STOP: Final = 16
+"""Number of the newest snapshots that a member which drains or has left does not replace. It is
+more than a drain saves with the default ``drain_timeout``.
+"""
+
 _RETRY_LOOKS: Final = 60
 """Number of looks after which the snapshots that ``merge`` has rejected are tried again."""
 
@@ -38,7 +47,7 @@ class Listing:
 
     Attributes:
         identity: The random bytes that the file got at its creation, or None without a file.
-        savers: For each snapshot's digest, the name of the member that has saved it.
+        savers: For each snapshot's digest, the name of the member that has saved it, oldest first.
         last_id: The id of the newest snapshot. Each save gets a higher one.
         size: The bytes of the largest snapshot.
     """
@@ -128,6 +137,11 @@ class Saving:
     def merged(self) -> frozenset[bytes]:
         """Return the saved snapshots that any snapshot made from now on may replace."""
         return frozenset(self._merged)
+
+    @property
+    def newest(self) -> frozenset[bytes]:
+        """Return the saved snapshots that a member which drains or has left must not replace."""
+        return frozenset(list(self.listing.savers)[-KEPT_AT_STOP:])
 
     @property
     def tried(self) -> frozenset[bytes]:
