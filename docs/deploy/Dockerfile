@@ -1,5 +1,5 @@
 # docker build --build-arg SOURCE=git+https://HOST/PATH -t trio-gossip docs/deploy
-# Allow time to drain and leave the cluster: docker run --stop-timeout 30 trio-gossip
+# Allow time to drain and leave the cluster: docker run --stop-timeout 35 trio-gossip
 FROM python:3.13 AS build
 ARG SOURCE
 RUN python -m venv /opt/trio-gossip \

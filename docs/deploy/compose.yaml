@@ -6,7 +6,7 @@ x-member: &member
   pull_policy: never  # the image is built locally
   restart: unless-stopped
   init: true  # as process 1, your own program would ignore SIGTERM while it starts
-  stop_grace_period: 30s  # time to drain and leave the cluster
+  stop_grace_period: 35s  # time to drain and leave the cluster
   environment:
     TRIO_GOSSIP_BIND: 0.0.0.0:7946
     TRIO_GOSSIP_JOIN: a:7946 b:7946 c:7946

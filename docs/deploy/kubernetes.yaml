@@ -33,7 +33,7 @@ spec:
         config.linkerd.io/skip-inbound-ports: "7946"
         config.linkerd.io/skip-outbound-ports: "7946"
     spec:
-      terminationGracePeriodSeconds: 30  # time to drain and leave the cluster
+      terminationGracePeriodSeconds: 35  # time to drain and leave the cluster
       shareProcessNamespace: true  # as process 1, your own program would ignore SIGTERM while it starts
       enableServiceLinks: false  # their variables could be mistaken for agent options
       automountServiceAccountToken: false

@@ -27,7 +27,6 @@ async def lifespan(_):
         open_member(bind="127.0.0.1", cluster="mcp", env=True) as cluster,
     ):
         router.attach(cluster)
-        await cluster.wait_ready()  # a new worker must know the others before it serves
         yield
 
 

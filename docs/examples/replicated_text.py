@@ -17,12 +17,7 @@ async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     app.state.text = doc.get("text", type=Text)
     async with open_member(bind="127.0.0.1", cluster="notes", env=True) as cluster:
         app.state.replica = await cluster.replicate(
-            "notes",
-            snapshot=doc.get_update,
-            merge=doc.apply_update,
-            required=False,
-            timeout=3,
-            save=True,
+            "notes", snapshot=doc.get_update, merge=doc.apply_update, required=False, timeout=3
         )
         yield
 

@@ -16,11 +16,11 @@ def check_not_alone(cluster):
         raise ConnectionError("the token is not revoked: no server was reached")
 
 
-async def wait_ready(cluster):
-    """Wait for readiness, but not for a lost quorum: revoke then writes before it raises."""
-    with suppress(TimeoutError):
-        async with asyncio.timeout(10 if cluster.config.quorum else None):
-            await cluster.wait_ready()
+async def wait_for_quorum(cluster):
+    """Wait for a quorum, but not for a lost one: revoke then writes before it raises."""
+    if cluster.config.quorum:
+        with suppress(TimeoutError):
+            await asyncio.wait_for(cluster.wait_ready(), 10)
 
 
 async def main(token_id):
@@ -31,7 +31,7 @@ async def main(token_id):
         # The empty meta overrules that of a configuration file, which excludes tags.
         open_member(cluster="shop", tags=SCRIPT_TAGS, meta=b"", env=True) as cluster,
     ):
-        await wait_ready(cluster)
+        await wait_for_quorum(cluster)
         check_not_alone(cluster)
         await revoke(cluster, token_id)
         check_not_alone(cluster)  # the last server may have failed meanwhile

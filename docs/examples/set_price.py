@@ -5,11 +5,7 @@ from trio_gossip import open_member
 
 
 async def main(price, *seeds):
-    async with (
-        asyncio.timeout(30),
-        open_member(cluster="shop", join=seeds, keyring="cluster.keys") as cluster,
-    ):
-        await cluster.wait_ready()
+    async with open_member(cluster="shop", join=seeds, keyring="cluster.keys") as cluster:
         if not cluster.members(tag="role=server"):
             return "no server was reached"
         cluster.shared.set_text("price", price)

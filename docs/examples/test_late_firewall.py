@@ -14,6 +14,4 @@ async def test_a_new_host_waits_for_the_flags(gossip_network):
         gossip_network.add_host("10.0.0.2")
         gossip_network.firewall(source="10.0.0.2").end_after(6)
         async with gossip_network.programs(worker, "new-1", host="10.0.0.2") as (new,):
-            assert not new.is_ready
-            await new.wait_ready()
             assert new.shared.get_json("beta") is True

@@ -16,7 +16,7 @@ def get_cluster():
     """Return this process's member. The first call starts it."""
     cluster = start_member(bind="127.0.0.1", cluster="shop", store=STORE, env=True)
     if not cluster.config.quorum:  # with it, the recipes refuse to work without the keys
-        cluster.within(10).wait_ready()
+        cluster.within(10).wait_ready()  # a member that was cut off fetches the keys again
     return cluster
 
 

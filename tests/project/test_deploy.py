@@ -33,6 +33,7 @@ from tests.cli.processes import ANY_PORT, PATIENCE, agent, environment, run, run
 from tests.project.copies import COPY
 from tests.project.files import ROOT, project_files
 from trio_gossip import Config, Keyring, open_cluster, open_member
+from trio_gossip._runtime.drain import LAST_FLUSH_SHARE
 from trio_gossip.cli.agent.agent import PRINTING_SECONDS
 from trio_gossip.cli.commands import commands
 from trio_gossip.metrics import PREFIX, ClusterCollector
@@ -258,26 +259,44 @@ def test_ports_are_consistent_across_deployment_files():
     assert published == ["127.0.0.1:7980:7980"]
 
 
+def longest_stop(profile):
+    config = profile(name="a")
+    return config.drain_timeout * (1 + LAST_FLUSH_SHARE) + config.leave_timeout
+
+
 @pytest.mark.parametrize("profile", [Config.lan, Config.wan, Config.local])
 @pytest.mark.parametrize(
     ("name", "setting"),
     [
         ("Dockerfile", "--stop-timeout "),
-        ("program/Dockerfile", "--stop-timeout "),
-        ("web/Dockerfile", "--stop-timeout "),
-        ("web/compose.yaml", "stop_grace_period: "),
         ("compose.yaml", "stop_grace_period: "),
         ("kubernetes.yaml", "terminationGracePeriodSeconds: "),
         ("trio-gossip.service", "TimeoutStopSec="),
+    ],
+)
+def test_an_agents_grace_period_covers_its_stop_and_its_last_output(name, setting, profile):
+    (seconds,) = re.findall(rf"{setting}(\d+)", text(name))
+    assert int(seconds) > longest_stop(profile) + 3 * PRINTING_SECONDS
+    assert f"Give an agent {seconds} seconds" in text("../operate/shutdown.md")
+
+
+@pytest.mark.parametrize("profile", [Config.lan, Config.wan, Config.local])
+@pytest.mark.parametrize(
+    ("name", "setting"),
+    [
+        ("program/Dockerfile", "--stop-timeout "),
+        ("web/Dockerfile", "--stop-timeout "),
+        ("web/compose.yaml", "stop_grace_period: "),
+        ("../operate/shutdown.md", "terminationGracePeriodSeconds: "),
+        ("../operate/shutdown.md", "TimeoutStopSec="),
         ("../operate/shutdown.md", "--graceful-timeout "),
     ],
 )
-def test_grace_periods_cover_the_drain_and_leave_timeouts(name, setting, profile):
-    config, guide = profile(name="a"), text("../operate/shutdown.md")
+def test_a_programs_grace_period_covers_its_requests_and_its_stop(name, setting, profile):
+    guide = text("../operate/shutdown.md")
     (seconds,) = re.findall(rf"{setting}(\d+)", text(name))
     (requests,) = re.findall(r"--timeout-graceful-shutdown (\d+)", guide)
-    clean_up = max(3 * PRINTING_SECONDS, int(requests))  # for an agent and for uvicorn
-    assert int(seconds) > config.drain_timeout + config.leave_timeout + clean_up
+    assert int(seconds) > int(requests) + longest_stop(profile)
     assert setting + seconds in guide
 
 

@@ -305,7 +305,7 @@ def test_scripts_that_reach_only_each_other_fail(monkeypatch):
             await network.run_for(31)
 
     monkeypatch.setattr(revoke_token, "open_member", partial(open_member, join=NAMES))
-    monkeypatch.setattr(revoke_token, "wait_ready", wait_for_all)
+    monkeypatch.setattr(revoke_token, "wait_for_quorum", wait_for_all)
     network.run(main)
     assert failed == set(NAMES)
 

@@ -8,7 +8,7 @@ import pytest
 
 from tests.project.pages import DOCS
 from tests.project.terminal import PATIENCE
-from trio_gossip import Gap, MemberState, open_member, start_member
+from trio_gossip import Gap, MemberState, PeerUnreachableError, open_member, start_member
 
 pytestmark = pytest.mark.long
 
@@ -61,7 +61,6 @@ async def test_an_exception_in_the_block_makes_a_failed_member_and_a_gap(gossip_
         with web.subscribe("prices", gaps=True) as messages:
             with suppress(KeyError):
                 async with open_member("script", join=["web"]) as script:
-                    await script.wait_ready()
                     script.publish("prices", b"3.50")
                     assert await script.flush_topics() == ()
                     raise KeyError
@@ -72,10 +71,16 @@ async def test_an_exception_in_the_block_makes_a_failed_member_and_a_gap(gossip_
     assert (gap.sender, gap.reason) == ("script", "gone")
 
 
-async def test_a_script_that_finds_nobody_is_ready_and_only_logs_its_loss(gossip_network, caplog):
+async def test_a_script_that_finds_nobody_only_logs_its_lost_messages(gossip_network, caplog):
     async with open_member("script", join=["web"]) as script:
-        await script.wait_ready()
         script.publish("prices", b"3.50")
         assert await script.flush_topics() == ()
         assert await script.expiring("tokens", ttl=60).flush() == ()
     assert "its messages were not delivered" in caplog.text
+
+
+@pytest.mark.usefixtures("gossip_network")
+async def test_a_script_that_finds_nobody_raises_for_its_lost_keys():
+    with pytest.raises(PeerUnreachableError, match="reached none of its seeds"):
+        async with open_member("script", join=["web"]) as script:
+            script.shared.set_text("price", "3.50")

@@ -9,7 +9,9 @@ import yaml
 from tests.cli.processes import run
 from tests.project.files import ROOT
 from trio_gossip import Config
+from trio_gossip._bootstrap.start import START_TIMEOUT
 from trio_gossip._model.seeds import member_ports
+from trio_gossip._runtime.drain import LAST_FLUSH_SHARE
 
 FILES = ROOT / "docs" / "deploy"
 OBJECTS = {
@@ -51,8 +53,15 @@ def test_the_grace_period_covers_the_hook_the_requests_and_the_drain(profile):
     config, image = profile(name="a"), (FILES / "web/Dockerfile").read_text()
     hook = CONTAINER["lifecycle"]["preStop"]["sleep"]["seconds"]
     requests = int(re.search(r'"--timeout-graceful-shutdown", "(\d+)"', image)[1])
-    needed = hook + requests + config.drain_timeout + config.leave_timeout
-    assert POD["terminationGracePeriodSeconds"] > needed
+    drain = config.drain_timeout * (1 + LAST_FLUSH_SHARE)
+    assert POD["terminationGracePeriodSeconds"] > hook + requests + drain + config.leave_timeout
+
+
+def test_the_startup_probe_and_uvicorn_outlast_the_longest_start():
+    probe = CONTAINER["startupProbe"]
+    assert probe["periodSeconds"] * probe["failureThreshold"] >= 2 * START_TIMEOUT
+    image = (FILES / "web/Dockerfile").read_text()
+    assert int(re.search(r"WORKER_HEALTHCHECK=(\d+)", image)[1]) >= 2 * START_TIMEOUT
 
 
 @pytest.mark.long

@@ -1,8 +1,7 @@
 """A FastAPI application in which every uvicorn worker is a cluster member."""
 
-import asyncio
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 
 from fastapi import FastAPI, Response
 
@@ -13,9 +12,6 @@ from trio_gossip import ClusterStoppedError, open_member
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     async with open_member(env=True) as cluster:  # each worker gets a name of its own
         app.state.cluster = cluster
-        # Take no request without the state. uvicorn cannot stop a worker here, so limit the wait.
-        with suppress(TimeoutError):
-            await asyncio.wait_for(cluster.wait_ready(), 10)
         yield
 
 

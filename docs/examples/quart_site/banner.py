@@ -29,7 +29,6 @@ async def main(address):
     config = Config.from_mapping(bind=address, graceful_timeout=10)
     async with open_member(cluster="banner", env=True) as cluster:
         app.cluster = cluster
-        await cluster.wait_ready()
         # Hypercorn takes SIGTERM, so that its requests finish before the member drains.
         with trio.open_signal_receiver(signal.SIGTERM) as signals:
             await serve(app, config, shutdown_trigger=lambda: anext(signals))
