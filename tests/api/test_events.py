@@ -361,7 +361,7 @@ async def test_an_abandoned_subscription_does_not_block_reliable_messages(world)
     for number in range(5):
         b.send("a", b"%d" % number)
     await trio.sleep(0.1)
-    with trio.fail_after(1):
+    with trio.fail_after(1), a.events():
         await b.send_reliable("a", b"last")
     assert a.statistics().subscriptions == 0
 
@@ -372,14 +372,14 @@ async def test_a_blocked_message_proceeds_when_the_full_subscription_is_dropped(
     full = a.events(limit=1)
     b.send("a", b"first")
     await trio.sleep(0.1)
+    events = a.events()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(b.send_reliable, "a", b"last")
         await trio.sleep(0.1)
         assert not full.has_room
         del full
         with trio.fail_after(1):
-            while nursery.child_tasks:
-                await trio.sleep(0.01)
+            assert (await anext(events)).payload == b"last"
 
 
 @pytest.mark.long

@@ -15,6 +15,10 @@ def counters(cluster):
     return cluster.statistics().engine.counters
 
 
+async def payloads(events, count):
+    return [(await next_of(events, MessageReceived)).payload for _ in range(count)]
+
+
 async def collect(events, into, pause=0.0):
     async for event in events:
         into.append(event.payload if isinstance(event, MessageReceived) else event)
@@ -30,10 +34,11 @@ async def test_messages_share_one_connection_and_are_not_treated_as_calls(world)
     async def same_name(_):
         pytest.fail("a message has reached a handler")
 
-    await a.send_reliable("b", b"opens the connection")
-    start = trio.current_time()
-    for _ in range(10):
-        await a.send_reliable("b", b"x")
+    with b.events():
+        await a.send_reliable("b", b"opens the connection")
+        start = trio.current_time()
+        for _ in range(10):
+            await a.send_reliable("b", b"x")
     assert trio.current_time() - start == pytest.approx(10 * 0.02)  # one round trip each
     assert not [name for each in (a, b) for name in counters(each) if name.startswith("ask")]
 
@@ -56,11 +61,12 @@ async def test_a_message_that_races_with_an_idle_timeout_arrives_once(world, nur
 async def test_a_connection_beyond_the_keep_limit_is_served_and_then_closed(world, monkeypatch):
     monkeypatch.setattr(receiver, "CONNECTIONS_KEPT_MAX", 1)
     a, b, c = await world.cluster_of("abc")
+    events = c.events()
     await a.send_reliable("c", b"kept")
     async with trio.open_nursery() as nursery:
         for _ in range(50):
             nursery.start_soon(b.send_reliable, "c", bytes(1000))
-    assert c.statistics().messages_unread == 51
+    assert await payloads(events, 51) == [b"kept"] + 50 * [bytes(1000)]
     assert counters(c)["message_connection_not_kept"] == 1
     with trio.fail_after(1):
         await until(lambda: (a.statistics().streams, b.statistics().streams) == (1, 0))
@@ -69,10 +75,11 @@ async def test_a_connection_beyond_the_keep_limit_is_served_and_then_closed(worl
 @pytest.mark.long
 async def test_long_messages_beyond_the_memory_budget_wait_for_their_turn(world):
     a, b = await world.cluster_of("ab", message_bytes_max=50_000)
+    events = b.events()
     async with trio.open_nursery() as nursery:
         for _ in range(12):
             nursery.start_soon(a.send_reliable, "b", bytes(50_000))
-    assert b.statistics().messages_unread == 12
+    assert await payloads(events, 12) == 12 * [bytes(50_000)]
 
 
 async def test_a_draining_member_receives_messages(world, nursery):
@@ -86,16 +93,18 @@ async def test_a_draining_member_receives_messages(world, nursery):
     await trio.sleep(0.1)
     nursery.start_soon(b.leave)
     await trio.sleep(0.1)
-    await a.send_reliable("b", b"x")
-    assert b.statistics().messages_unread == 1
+    with b.events() as events:
+        await a.send_reliable("b", b"x")
+        assert await payloads(events, 1) == [b"x"]
 
 
 @pytest.mark.long
 async def test_a_member_without_the_capability_gets_a_stream_for_each_message(world, monkeypatch):
     monkeypatch.setattr(driver.MessageSender, "capabilities", 0)
     a, b = await world.cluster_of("ab")
-    await a.send_reliable("b", b"x")
-    assert b.statistics().messages_unread == 1
+    with b.events() as events:
+        await a.send_reliable("b", b"x")
+        assert await payloads(events, 1) == [b"x"]
     assert a._driver.sender.open == 0
 
 

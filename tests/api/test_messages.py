@@ -236,7 +236,8 @@ async def test_a_receiver_rejects_a_message_over_its_own_size_limit(world):
     a = await world.start("a")
     b = await world.start("b", message_bytes_max=1000)
     await b.join([seed_of("a")])
-    await a.send_reliable("b", bytes(1000))
+    with b.events():
+        await a.send_reliable("b", bytes(1000))
     with pytest.raises(RemoteProtocolError, match=r"b refused the message \(too large\).*1000"):
         await a.send_reliable("b", bytes(1001))
     # The payload exceeds every buffer, so the rejection arrives while the sender is writing.

@@ -1,4 +1,4 @@
-"""Messages without a subscription: early reliable ones are kept, and each dropped one shows."""
+"""Messages without a subscription: early reliable ones are kept, and other ones are refused."""
 
 import asyncio
 from contextlib import asynccontextmanager
@@ -6,9 +6,16 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
-from trio_gossip import Lagged, MemberJoined, MessageReceived, open_member, start_member
+from trio_gossip import (
+    Lagged,
+    MemberJoined,
+    MessageReceived,
+    PeerUnreachableError,
+    open_member,
+    start_member,
+)
 from trio_gossip._api.cluster import observe_events
-from trio_gossip._runtime import unread
+from trio_gossip._runtime import driver, unread
 from trio_gossip._runtime.rpc.server import STARTUP_SECONDS
 
 HERE = "127.0.0.1:0"
@@ -28,6 +35,12 @@ async def starting_pair(network, **options):
 async def send(sender, *payloads):
     for payload in payloads:
         await sender.send_reliable("b", payload)
+
+
+async def assert_refused(sender, payload, reason="the program has no subscription"):
+    with pytest.raises(PeerUnreachableError, match=f"^b at .*: {reason}$") as caught:
+        await send(sender, payload)
+    assert not caught.value.may_have_begun
 
 
 async def read(events):
@@ -123,33 +136,103 @@ async def test_the_library_neither_takes_nor_hides_an_early_message(gossip_netwo
 
 
 @pytest.mark.long
-async def test_a_start_of_any_length_keeps_its_messages_and_then_drops_them(gossip_network):
+async def test_a_start_of_any_length_keeps_its_messages_until_the_program_subscribes(
+    gossip_network,
+):
     async with gossip_network.clusters("a", "b") as (a, b):
         with b._driver.rpc_server.starting():
             await send(a, b"1")
             await trio.sleep(10 * STARTUP_SECONDS)
-        await trio.sleep(STARTUP_SECONDS - 0.1)
-        assert b.statistics().messages_unread == 0
-        await trio.sleep(0.2)
-        assert b.statistics().messages_unread == 1
-        await send(a, b"2")
-        assert await read(b.events()) == []
-    assert b.statistics().messages_unread == 2
+        await trio.sleep(10 * STARTUP_SECONDS)
+        await assert_refused(a, b"2")
+        assert await read(b.events()) == [b"1"]
+    assert b.statistics().messages_unread == 1
     assert story(gossip_network) == [
         "b keeps a message from a for its first subscription",
         "b MessageReceived sender=a stream b'1'",
-        "b drops a message from a: the program has not subscribed in time",
         "b drops a message from a: the program has no subscription",
         "b MessageReceived sender=a stream b'2'",
     ]
 
 
 @pytest.mark.long
+async def test_both_first_subscriptions_of_a_slow_program_get_the_early_messages(gossip_network):
+    async with starting_pair(gossip_network) as (a, b):
+        await send(a, b"1")
+        await trio.sleep(10 * STARTUP_SECONDS)
+        with b.events():
+            await trio.sleep(unread.HAND_OVER_SECONDS / 2)
+            assert await read(b.events()) == [b"1"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("route", ["connection", "stream", "memberlist"])
+async def test_a_message_is_confirmed_only_while_the_program_subscribes(
+    gossip_network, monkeypatch, route
+):
+    if route == "stream":  # as from a bare engine
+        monkeypatch.setattr(driver.MessageSender, "capabilities", 0)
+    wire = "memberlist" if route == "memberlist" else "native"
+    async with gossip_network.clusters("a", "b", wire=wire) as (a, b):
+        for payload in (b"1", bytes(200_000)):
+            await assert_refused(a, payload)
+            with b.events() as events:
+                await send(a, payload)
+                assert await read(events) == [payload]
+        assert b._driver.engine.messaging.held == 0
+
+
+@pytest.mark.long
+async def test_a_program_that_has_closed_its_subscription_refuses_messages_in_its_drain(
+    gossip_network,
+):
+    async def work(_):
+        await trio.sleep(5)
+
+    async with gossip_network.clusters("a", "b") as (a, b), trio.open_nursery() as nursery:
+        b.answers("work")(work)
+        with b.events():
+            nursery.start_soon(a.ask, "b", "work")
+            await trio.sleep(1)
+        nursery.start_soon(b.leave)
+        await trio.sleep(1)
+        await assert_refused(a, b"1")
+
+
+@pytest.mark.long
+async def test_two_programs_can_greet_each_other_before_they_subscribe(gossip_network):
+    greetings = {}
+
+    async def program(name):
+        other = "b" if name == "a" else "a"
+        async with open_member(name, join=["a"]) as member:
+            await member.wait_member(other)
+            await member.send_reliable(other, name.encode())
+            await trio.sleep(1)
+            greetings[name] = await read(member.events())
+
+    async with gossip_network.programs(program, "a", "b"):
+        await trio.sleep(10)
+    assert greetings == {"a": [b"b"], "b": [b"a"]}
+
+
+@pytest.mark.long
+async def test_a_kept_message_can_be_read_after_a_leave(gossip_network, caplog):
+    async with starting_pair(gossip_network) as (a, b):
+        await send(a, b"1")
+        await b.leave()
+        await trio.sleep(1)
+        assert await read(b.events()) == [b"1"]
+    assert caplog.messages == []
+
+
+@pytest.mark.long
 @pytest.mark.parametrize(("limit", "value"), [("EARLY_MESSAGES_MAX", 2), ("EARLY_BYTES_MAX", 6)])
-async def test_a_message_that_does_not_fit_is_counted(gossip_network, monkeypatch, limit, value):
+async def test_a_message_that_does_not_fit_is_refused(gossip_network, monkeypatch, limit, value):
     monkeypatch.setattr(unread, limit, value)
     async with starting_pair(gossip_network) as (a, b):
-        await send(a, b"one", b"two", b"3")
+        await send(a, b"one", b"two")
+        await assert_refused(a, b"3", "the buffer for early messages is full")
         assert b.statistics().messages_unread == 1
         assert await read(b.events()) == [b"one", b"two"]
 
@@ -168,16 +251,18 @@ async def test_datagrams_and_broadcasts_are_not_kept(gossip_network):
 async def test_nothing_is_kept_once_the_program_has_subscribed(gossip_network):
     async with starting_pair(gossip_network) as (a, b):
         b.events().close()
-        await send(a, b"1")
+        await assert_refused(a, b"1")
         assert await read(b.events()) == []
         assert b.statistics().messages_unread == 1
 
 
 @pytest.mark.long
-async def test_a_member_that_stops_counts_its_kept_messages(gossip_network):
+async def test_a_member_that_stops_reports_its_kept_messages(gossip_network, caplog):
     async with starting_pair(gossip_network) as (a, b):
         await send(a, b"1")
     assert b.statistics().messages_unread == 1
+    (warning,) = caplog.messages
+    assert warning.endswith("has never called events(): 1, the first from 'a'")
 
 
 async def test_a_member_that_ends_without_a_drain_counts_its_kept_messages(gossip_network):
@@ -246,8 +331,33 @@ async def test_a_greeting_reaches_a_newcomer_that_first_fetches_shared_keys(kind
 
 
 @pytest.mark.long
-async def test_a_subscription_of_the_library_does_not_hide_a_drop(gossip_network):
+@pytest.mark.sockets
+async def test_a_refusal_crosses_between_asyncio_and_threads():
+    async def from_asyncio(b):
+        async with open_member("a", HERE, join=[b.local.address]) as a:
+            await assert_refused(a, b"1")
+            with a.events() as events:
+                await asyncio.to_thread(b.wait_member, "a")
+                await asyncio.to_thread(b.send_reliable, "a", b"2")
+                async for event in events:
+                    if isinstance(event, MessageReceived):
+                        assert event.payload == b"2"
+                        break
+            await a.ping("b")  # the member has then seen the subscription close
+            with pytest.raises(PeerUnreachableError, match="has no subscription"):
+                await asyncio.to_thread(b.send_reliable, "a", b"3")
+
+    def in_thread():
+        with start_member("b", HERE) as b:
+            b.events().close()
+            asyncio.run(from_asyncio(b))
+
+    await trio.to_thread.run_sync(in_thread)
+
+
+@pytest.mark.long
+async def test_a_subscription_of_the_library_does_not_confirm_a_message(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         with observe_events(b):
-            await send(a, b"1")
+            await assert_refused(a, b"1")
         assert b.statistics().messages_unread == 1

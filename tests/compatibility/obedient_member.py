@@ -11,7 +11,7 @@ import time
 import attrs
 import trio
 
-from trio_gossip import MessageReceived, open_member
+from trio_gossip import GossipError, MessageReceived, open_member
 from trio_gossip._runtime.wall_clock import HOST_CLOCK
 from trio_gossip.codec import _services
 from trio_gossip_transports import Key, Keyring
@@ -82,6 +82,17 @@ class Commands:
 
     async def send(self, name, size):
         await self._cluster.send_reliable(name, bytes(size))
+
+    async def try_to_send(self, name):
+        """Return the error of a reliable message, or None."""
+        try:
+            await self.send(name, 1)
+        except GossipError as error:
+            return f"{type(error).__name__}: {error}"
+        return None
+
+    async def unsubscribe(self):
+        self._events.close()
 
     async def receive(self):
         async for event in self._events:

@@ -193,3 +193,14 @@ def test_reliable_messages_pass_between_versions(pair, names):
     for size in (0, 100, 1_000_000):
         pair[sender]("send", receiver, size)
         assert pair[receiver]("receive") == size
+
+
+def test_a_sender_of_0_18_is_told_that_nobody_reads_its_message(start):
+    old, new = start("old"), start("new")
+    connect(old, new)
+    old("unsubscribe")
+    new("unsubscribe")
+    error = old("try_to_send", "new")
+    assert error.startswith("RemoteProtocolError: new refused the message")
+    assert error.endswith("the program has no subscription")
+    assert new("try_to_send", "old") is None  # 0.18 confirms it

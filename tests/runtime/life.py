@@ -140,7 +140,9 @@ def run(step=0, *, how="open", action="cancel", call=0, ask=0, error=None):
         with scope:
             async with network.transport("10.0.0.2") as transport, trio.open_nursery() as nursery:
                 cluster = await nursery.start(serve_cluster, config_of("b", **QUICK), transport)
-                task_status.started(cluster)
+                with cluster.events():  # or it would refuse the reliable message
+                    task_status.started(cluster)
+                    await trio.sleep_forever()
 
     async def main():
         tasks_before = trio.lowlevel.current_statistics().tasks_living

@@ -131,7 +131,7 @@ def run_cancelled_at(step):
 
     async def main():
         async with member("b", leave_timeout=0.02) as b:  # b sends its leave message to the dead a
-            with trio.CancelScope() as scope:
+            with b.events(), trio.CancelScope() as scope:
                 instrument.action = scope.cancel
                 async with member("a", leave_timeout=0.02) as a:
                     await a.join([str(b.local.address)])

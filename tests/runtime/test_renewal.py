@@ -382,13 +382,14 @@ async def test_no_reliable_message_overtakes_another(world, nursery, far_cluster
 
 @pytest.mark.long
 async def test_a_message_connection_with_nothing_in_flight_is_renewed(world, far_cluster):
-    a, _ = await far_cluster("ab")
-    await a.send_reliable("b", b"1")
-    await outage(world, "a", "b", 7)
-    await trio.sleep(2)
-    assert a._driver.sender.open == 0
-    with trio.fail_after(2):
-        await a.send_reliable("b", b"2")
+    a, b = await far_cluster("ab")
+    with b.events():
+        await a.send_reliable("b", b"1")
+        await outage(world, "a", "b", 7)
+        await trio.sleep(2)
+        assert a._driver.sender.open == 0
+        with trio.fail_after(2):
+            await a.send_reliable("b", b"2")
 
 
 def test_a_comparison_that_the_peer_starts_is_no_response():

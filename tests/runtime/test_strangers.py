@@ -54,7 +54,7 @@ async def test_idle_connections_of_many_hosts_shut_no_member_out(gossip_seed, ca
         await trio.sleep(2)
         assert INBOUND_MAX - 20 < a.statistics().streams <= INBOUND_MAX
 
-        with trio.fail_after(5):
+        with a.events(), trio.fail_after(5):
             assert await b.ask("a", "echo", b"hi") == b"hi"
             await b.send_reliable("a", b"hi")
             revoked = b.expiring("revoked", ttl=60)

@@ -126,7 +126,8 @@ async def test_both_routes_give_the_size_and_leave_payloads_out_on_request(gossi
         nursery.start_soon(site.keep_events)
         nursery.start_soon(site.app, scope, trio.sleep_forever, response.send)
         await parts.receive()  # the headers
-        await b.send_reliable("a", b"a\xff")
+        with a.events():
+            await b.send_reliable("a", b"a\xff")
         streamed = json.loads((await parts.receive())["body"].removeprefix(b"data: "))
         _, _, body = await ask(site.app, f"/events?{query}")
         nursery.cancel_scope.cancel()

@@ -271,7 +271,8 @@ async def test_events_keep_the_marks_of_unset_fields_unless_they_are_for_people(
         await receiver.receive()  # the headers
         b.shared.set("flag", marked)
         assert (await next_record())["value"] == expected
-        await b.send_reliable("a", marked)
+        with a.events():
+            await b.send_reliable("a", marked)
         assert (await next_record())["payload"] == expected
         events = json.loads((await ask(site.app, f"/events?{query}"))[2])["events"]
         assert events[-1]["payload"] == expected

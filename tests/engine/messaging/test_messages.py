@@ -313,6 +313,20 @@ def test_a_reliable_message_travels_in_chunks_and_is_acknowledged(size):
     assert sender.results[5].error is None
 
 
+@pytest.mark.parametrize("reason", ["nobody listens", "ü" * 500], ids=["short", "long"])
+def test_a_declined_message_fails_as_unreachable(reason):
+    sender, receiver = Bench(name="s"), Bench(name="r")
+    sender.know("r")
+    outgoing = send(sender, b"hello", "r")
+    incoming = receiver.accept("s")
+    receiver.frames(incoming, *sender.frames_sent(outgoing))
+    receiver.do("exchange_declined", incoming, reason)
+    sender.frames(outgoing, *receiver.frames_sent(incoming))
+    error = sender.results[5].error
+    assert (type(error), error.may_have_begun) == (PeerUnreachableError, False)
+    assert receiver.engine.messaging.held == 0
+
+
 def test_sending_a_reliable_message_over_the_size_limit_raises():
     bench = Bench(message_bytes_max=1000)
     bench.know("a")

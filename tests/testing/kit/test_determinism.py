@@ -30,7 +30,8 @@ def run_scenario(seed: int, *, loss: float = 0.1) -> GossipNetwork:
             network.resume("beta")
             restarted = await network.restart("gamma")
             clusters[3].send("gamma", b"again")
-            await restarted.send_reliable("delta", b"by stream")
+            with clusters[3].events():
+                await restarted.send_reliable("delta", b"by stream")
             await network.run_for(10)
 
     network.run(main)
@@ -119,10 +120,11 @@ async def test_a_run_does_not_depend_on_earlier_fixtures_and_tasks(
     async with gossip_network.clusters("a", "b", "c", "d", "e") as clusters:
         gossip_network.lossy(0.3)
         nursery.start_soon(gossip_network.run_for, 1)
-        async with trio.open_nursery() as inner:
-            for cluster in clusters[1:]:
-                for _ in range(3):
-                    inner.start_soon(cluster.send_reliable, "a", b"x")
+        with clusters[0].events():
+            async with trio.open_nursery() as inner:
+                for cluster in clusters[1:]:
+                    for _ in range(3):
+                        inner.start_soon(cluster.send_reliable, "a", b"x")
         await gossip_network.run_for(3)
     digest = gossip_network.digest()
     assert SEEN.setdefault("digest", digest) == digest
