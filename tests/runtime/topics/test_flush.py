@@ -1,5 +1,7 @@
 """``flush_topics``, and the gaps that a crash causes afterwards, in virtual time."""
 
+from contextlib import asynccontextmanager
+
 import pytest
 import trio
 
@@ -7,6 +9,7 @@ from tests.contrib.worker import lose_hints
 from tests.runtime.topics.reading import break_streams, counters, read
 from trio_gossip import Gap
 from trio_gossip._runtime.topics.flush import TopicFlush
+from trio_gossip.services._topics import log, wire
 
 GONE = Gap("a", "gone")
 
@@ -170,3 +173,73 @@ async def test_a_first_subscription_that_a_flush_did_not_wait_for_gets_a_gap(gos
             assert await a.flush_topics() == ()
             await end_process(gossip_network, a)
             assert await read(messages, 30) == [GONE]
+
+
+@asynccontextmanager
+async def outrun_subscriber(network, monkeypatch):
+    """Yield a publisher that has just dropped messages for ``b`` but not for ``c``, and ``b``."""
+    monkeypatch.setattr(log, "LOG_BYTES_MAX", 10_000)
+    monkeypatch.setattr(wire, "UNSENT_BYTES_MAX", 20_000)
+    async with network.clusters("a", "b", "c") as (a, b, c):
+        with b.subscribe("t"), c.subscribe("quiet"):
+            await trio.sleep(2)
+            for _ in range(30):
+                a.publish("t", bytes(1000))
+            yield a, b
+
+
+@pytest.mark.long
+async def test_concurrent_flushes_name_a_gap_and_the_next_one_does_not(gossip_network, monkeypatch):
+    named = []
+
+    async def flush():
+        named.append(await a.flush_topics())
+
+    async with outrun_subscriber(gossip_network, monkeypatch) as (a, _):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(flush)
+            nursery.start_soon(flush)
+        a.publish("t", b"fits")
+        await flush()
+    assert named == [("b",), ("b",), ()]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("meanwhile", ["nothing", "a partition"])
+async def test_a_flush_names_a_gap_after_the_log_has_emptied(
+    gossip_network, monkeypatch, meanwhile
+):
+    async with outrun_subscriber(gossip_network, monkeypatch) as (a, b):
+        await trio.sleep(5)
+        if meanwhile == "a partition":
+            gossip_network.isolate(b)
+            await trio.sleep(log.LOG_SECONDS)
+            assert len(a.members()) == 2
+            gossip_network.heal()
+        await trio.sleep(2 * log.LOG_SECONDS)
+        assert await a.flush_topics() == ("b",)
+
+
+@pytest.mark.long
+async def test_a_flush_does_not_name_a_member_that_has_left_since_its_gap(
+    gossip_network, monkeypatch
+):
+    async with outrun_subscriber(gossip_network, monkeypatch) as (a, b):
+        await trio.sleep(5)
+        gaps = a._driver.topics.hub.publisher.gaps
+        assert list(gaps) == ["b"]
+        await b.leave()
+        await trio.sleep(1)
+        assert await a.flush_topics() == ()
+        assert not gaps
+
+
+@pytest.mark.long
+async def test_a_flush_names_a_subscriber_that_cannot_connect_to_get_its_gap(
+    gossip_network, monkeypatch
+):
+    async with outrun_subscriber(gossip_network, monkeypatch) as (a, b):
+        gossip_network.pause(b)
+        assert await a.flush_topics() == ("b",)
+        assert a._driver.topics.hub.publisher.log.size == 0
+        gossip_network.resume(b)
