@@ -273,11 +273,5 @@ def test_all_lists_converge_after_a_random_history(gossip_seed, monkeypatch):
 
 
 @pytest.mark.long
-@pytest.mark.xfail(
-    raises=AssertionError,
-    strict=True,
-    reason="a partial update cancels a new replica's poll, although its sender holds an "
-    "acknowledgement of everything from before the failure and sends no more until the refresh",
-)
 def test_all_entries_return_after_a_pause_between_an_update_and_its_acknowledgement(monkeypatch):
     test_all_lists_converge_after_a_random_history(1799120141648, monkeypatch)
