@@ -118,13 +118,27 @@ async def test_a_file_as_standard_input_is_broadcast_whole(lines):
 
 
 @pytest.mark.long
-async def test_an_agent_without_peers_reads_a_long_input_file_to_the_end(lines):
-    """An agent without peers must not wait for a recipient of its first 256 lines."""
-    async with agent("ann", "--leave-at-eof", stdin=lines) as (ann, _):
-        await ann.event("left")
+async def test_a_file_waits_for_the_first_peer_even_with_leave_at_eof(lines):
+    options = ("--leave-at-eof", "--set", "broadcast_rate=2000")
+    async with (
+        agent("ann", *options, stdin=lines) as (ann, address),
+        agent("bob", "--join", address) as (bob, _),
+    ):
+        found = {(await bob.event("message_received"))["payload"] for _ in LINES}
+        assert await ann.end() == 0
+        assert ann.errors == b""
+    assert found == {*LINES}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("count", [1, len(LINES)], ids=["read", "unread"])
+async def test_an_agent_without_peers_ends_with_its_parent_and_reports_lost_lines(count):
+    async with agent("ann", "--leave-at-eof", "--set", "leave_timeout=0.2") as (ann, _):
+        await ann.type("\n".join(LINES[:count]).encode())
+        await ann.process.stdin.aclose()
+        await ann.error_line(b"leaving before all of standard input was broadcast")
         assert await ann.end() == 0
         assert ann.errors.count(b"\n") == 1
-        assert b"no other member is active" in ann.errors
 
 
 @pytest.mark.long
