@@ -103,7 +103,7 @@ async def test_config_values_apply_unless_an_argument_overrides_them():
 
 async def test_calls_during_the_start_wait_for_their_handlers(monkeypatch):
     monkeypatch.setattr(server, "STARTUP_SECONDS", 0.0)
-    join, results = bootstrap.first_join, {}
+    join, results = bootstrap.wait_for_start, {}
 
     async def ask(name):
         await a.wait_member("b")
@@ -128,7 +128,7 @@ async def test_calls_during_the_start_wait_for_their_handlers(monkeypatch):
 
     done = trio.Event()
     async with open_member("a", HERE) as a, trio.open_nursery() as outer:
-        monkeypatch.setattr(bootstrap, "first_join", join_until_both_calls_wait)
+        monkeypatch.setattr(bootstrap, "wait_for_start", join_until_both_calls_wait)
         outer.start_soon(start_b)
         with trio.fail_after(30):
             async with trio.open_nursery() as calls:

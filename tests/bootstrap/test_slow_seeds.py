@@ -1,4 +1,4 @@
-"""A slow seed does not delay start-up. These tests run in virtual time."""
+"""A join that outlasts ``start_timeout`` goes on. These tests run in virtual time."""
 
 from contextlib import asynccontextmanager
 
@@ -9,6 +9,7 @@ from trio_gossip import MemberState, open_member
 from trio_gossip._runtime.join import Joiner
 
 LOOKUP_SECONDS = 5
+IMPATIENT = {"start_timeout": 1.9}
 
 
 @pytest.fixture
@@ -19,7 +20,7 @@ def behind_slow_dns(gossip_network):
         gossip_network.set_name("seed.example", "a", delay=LOOKUP_SECONDS)
         async with gossip_network.cluster("a", cluster="shop") as seed:
             began = trio.current_time()
-            async with open_member("b", join=["seed.example"], **settings) as member:
+            async with open_member("b", join=["seed.example"], **IMPATIENT, **settings) as member:
                 assert trio.current_time() - began <= 2
                 assert len(member.members()) == 1
                 yield seed, member
@@ -85,7 +86,8 @@ async def test_a_silent_local_member_and_a_silent_seed_share_one_timeout(
         await silent.bind(("127.0.0.1", 0))
         silent.listen()
         set_default_ports(port := silent.getsockname()[1])
-        async with open_member("b", "127.0.0.1", cluster="shop", join=[f"127.0.0.1:{port}"]):
+        seeds = [f"127.0.0.1:{port}"]
+        async with open_member("b", "127.0.0.1", cluster="shop", join=seeds, **IMPATIENT):
             assert trio.current_time() - began[0] <= 2
 
 

@@ -137,7 +137,7 @@ async def test_a_virtual_address_that_leads_home_is_tried_until_it_leads_elsewhe
 async def test_readiness_waits_while_the_name_server_is_down(site, port):
     await start_with_flag(site)
     site.network.unresolvable(ONE, temporary=True).end_after(20)
-    (worker,) = await site.start(TWO, join=[ONE + port])
+    (worker,) = await site.start(TWO, join=[ONE + port], start_timeout=0)
     await trio.sleep(10)
     assert (worker.member.is_ready, worker.trouble) == (False, "alone")
     assert await until(lambda: worker.ready_after, 12)

@@ -207,7 +207,7 @@ async def test_a_seed_that_is_too_busy_for_beacons_still_holds_a_wrong_key_back(
 async def test_a_slow_seed_is_not_dialled_again_while_the_join_waits(site):
     (seed,) = await site.start(ONE)
     with site.network.pause(seed.name):
-        (worker,) = await site.start(TWO, key=None, join=[f"{ONE}:7946"])
+        (worker,) = await site.start(TWO, key=None, join=[f"{ONE}:7946"], start_timeout=2)
         await trio.sleep(5)
         assert site.queries(worker) == 0
 

@@ -1,4 +1,4 @@
-"""A name that may come from DNS's cache delays readiness, but not the program."""
+"""A name that may come from DNS's cache delays readiness, but no call of the program."""
 
 from contextlib import AsyncExitStack, suppress
 
@@ -13,10 +13,12 @@ pytestmark = pytest.mark.long
 OWN = "10.0.0.9"
 LIVE = "10.0.0.3"
 GONE = ("10.0.0.1", "10.0.0.2")
+POD = {"cluster": "shop", "join": ["pods:7946"], "start_timeout": 0.1}
+"""The arguments of a pod whose block begins during the wait for DNS."""
 
 
 async def serve(_name):
-    async with open_member(cluster="shop", join=["pods:7946"]):
+    async with open_member(**POD):
         await trio.sleep_forever()
 
 
@@ -32,7 +34,7 @@ def measure(listed, *, later=(), awaits_ready=True, scene="alone"):
         def record(step):
             seconds[step] = net.now - start - sum(seconds.values())
 
-        async with open_member(cluster="shop", join=["pods:7946"]) as member:
+        async with open_member(**POD) as member:
             record("open_member")
             member.publish("news", b"hello")
             await member.flush_topics()
@@ -67,7 +69,7 @@ def measure(listed, *, later=(), awaits_ready=True, scene="alone"):
     return seconds
 
 
-@pytest.mark.parametrize("call", ["open_member", "flush_topics", "join", "exit"])
+@pytest.mark.parametrize("call", ["flush_topics", "join", "exit"])
 @pytest.mark.parametrize("scene", ["alone", "silent seeds", "second worker"])
 def test_a_stale_name_delays_no_call(call, scene):
     usual = measure(GONE[:1], awaits_ready=False, scene=scene)
@@ -81,7 +83,7 @@ def test_founders_serve_calls_while_they_wait(call, names, are_seeds_silent):
     net = GossipNetwork(1)
 
     async def program(_name):
-        async with open_member(cluster="shop", join=["pods:7946"]) as member:
+        async with open_member(**POD) as member:
             member.shared.set("greeting", b"hi")
             member.expiring("revoked", ttl=600).set("token", b"")
 
@@ -147,7 +149,7 @@ def test_a_fresh_answer_leads_to_the_cluster_and_no_write_is_lost(cache_seconds,
     ended = trio.Event()
 
     async def program(_name):
-        async with open_member(cluster="shop", join=["pods:7946"]) as member:
+        async with open_member(**POD) as member:
             member.shared.set_json("new", 2)
             if not exits:
                 await member.wait_ready()
@@ -171,22 +173,19 @@ def test_a_fresh_answer_leads_to_the_cluster_and_no_write_is_lost(cache_seconds,
     net.run(main)
 
 
-@pytest.mark.parametrize("call", ["open_member", "flush"])
-def test_expiring_keys_delay_no_worker_and_are_exchanged_before_readiness(call):
+def test_expiring_keys_delay_no_flush_and_are_exchanged_before_readiness():
     net = GossipNetwork(1)
     seconds = {}
     flushed = trio.Event()
 
     async def program(name):
-        start = net.now
-        async with open_member(cluster="shop", join=["pods:7946"]) as member:
+        async with open_member(**POD) as member:
             opened = net.now
             revoked = member.expiring("revoked", ttl=600)
             revoked.set(name, b"")
             if name == "second":
-                if call == "flush":
-                    assert await revoked.flush() == ()
-                seconds.update(open_member=opened - start, flush=net.now - opened)
+                assert await revoked.flush() == ()
+                seconds[name] = net.now - opened
                 flushed.set()
             await trio.sleep_forever()
 
@@ -203,7 +202,7 @@ def test_expiring_keys_delay_no_worker_and_are_exchanged_before_readiness(call):
                     programs = net.programs(program, name, host=OWN)
                     workers += await stack.enter_async_context(programs)
                 await flushed.wait()
-                assert seconds[call] < 0.5
+                assert seconds["second"] < 0.5
                 net.set_name("pods", LIVE)
                 for worker in workers:
                     await worker.wait_ready()

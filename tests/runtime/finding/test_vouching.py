@@ -38,7 +38,8 @@ class Pod:
         is_worker = seeds == SEEDS["worker"]
 
         async def program(name):
-            async with open_member(name, cluster="shop", join=seeds) as member:
+            # The scenes play during the wait for DNS, so the start must not outlast it.
+            async with open_member(name, cluster="shop", join=seeds, start_timeout=0.1) as member:
                 if is_worker:
                     await member.run_once("migrate", self.migrate)
                 await trio.sleep_forever()

@@ -71,8 +71,7 @@ def test_a_firewall_opens_while_a_worker_starts(network):
             network.add_host("two")
             network.firewall(source="two").end_after(6)
             async with workers(network, "two", "b", join=["one"]) as (b,):
-                assert not b.is_ready
-                await b.wait_ready()
+                assert b.is_ready
                 assert len(b.members()) == 2
                 assert 6 < network.now < 8
 
