@@ -1,11 +1,15 @@
 """A member without keys is private, and refuses to start where that cannot work."""
 
+import socket
+
 import pytest
 import trio
 
 from tests.bootstrap.options import QUICK
 from tests.cli.certificate_files import CA, issued
+from tests.compatibility.mixed import PATIENCE
 from trio_gossip import ConfigError, JoinError, Key, KeyChangeError, Keyring, open_member
+from trio_gossip._bootstrap import first_join
 from trio_gossip._bootstrap.snapshot_format import HEAD
 from trio_gossip._control import locations
 
@@ -96,6 +100,22 @@ async def test_the_member_of_another_user_fails_at_its_start(become_user):
 
 
 async def test_a_member_whose_seed_is_unencrypted_fails_at_its_start():
+    async with member("a", plain=True) as a:
+        assert "plain=True" in await error_of(JoinError, join=[a.local.address])
+
+
+@pytest.mark.slow
+async def test_a_rejected_start_does_not_wait_for_a_silent_seed():
+    endless = {"start_timeout": None, "stream_timeout": 10 * PATIENCE}
+    async with member("a", plain=True) as a:
+        with socket.create_server(("127.0.0.1", 0)) as silent, trio.fail_after(PATIENCE):
+            seeds = [a.local.address, f"127.0.0.1:{silent.getsockname()[1]}"]
+            assert "plain=True" in await error_of(JoinError, join=seeds, **endless)
+
+
+@pytest.mark.long
+async def test_a_rejection_that_arrives_during_the_wait_fails_the_start(monkeypatch):
+    monkeypatch.setattr(first_join, "JOIN_SECONDS", 0)
     async with member("a", plain=True) as a:
         assert "plain=True" in await error_of(JoinError, join=[a.local.address])
 

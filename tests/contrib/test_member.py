@@ -3,6 +3,7 @@
 import sys
 from enum import Enum, StrEnum
 from importlib import import_module
+from unittest.mock import Mock
 
 import pytest
 
@@ -55,6 +56,17 @@ def test_variables_override_the_defaults_of_an_adapter(variables, bind, monkeypa
     (arguments,) = raised.value.args
     assert arguments.get("bind") == bind
     assert arguments["name"].startswith(variables.get("NAME", "{host}-{pid}-"))
+
+
+@pytest.mark.parametrize(("options", "seconds"), [({}, 2), ({"start_timeout": None}, None)])
+def test_a_request_does_not_wait_for_keys_that_its_adapter_never_reads(
+    options, seconds, monkeypatch
+):
+    start_member = Mock(side_effect=LookupError)
+    monkeypatch.setattr(_member, "start_member", start_member)
+    with pytest.raises(LookupError):
+        _member.ProcessMember(options).start()
+    assert start_member.call_args.kwargs["start_timeout"] == seconds
 
 
 @pytest.mark.parametrize(("guess", "meant"), [("hosts", "join"), ("capacty", "capacity")])
