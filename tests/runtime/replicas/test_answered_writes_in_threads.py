@@ -1,4 +1,4 @@
-"""A real process with plain handlers keeps each write that it has answered, however it ends."""
+"""A real process keeps each write that its handlers have answered, however it ends."""
 
 import random
 import subprocess
@@ -46,11 +46,18 @@ def serve(member):
     arrived.wait()
 
 async def serve_on_asyncio():
+    arrived = asyncio.Barrier(int(calls) + 1)
+
+    async def write(question):  # a plain handler would block the loop
+        await arrived.wait()
+        await asyncio.sleep(float(question.payload))
+        words.add(question.payload)
+
     async with open_member("server", bind="127.0.0.1:0", **settings) as member:
         await member.replicate("words", snapshot=snapshot, merge=merge)
         member.answers("write")(write)
         print(flush=True)
-        await asyncio.to_thread(arrived.wait)
+        await arrived.wait()
 
 if end == "asyncio":
     asyncio.run(serve_on_asyncio())

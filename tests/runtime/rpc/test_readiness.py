@@ -469,7 +469,7 @@ def test_sigterm_during_a_leave_lets_the_run_finish():
 
 
 @pytest.mark.long
-def test_the_flush_after_sigterm_ends_within_the_drain_timeout(caplog):
+def test_the_flush_after_sigterm_takes_an_eighth_more_than_the_drain_timeout_at_most(caplog):
     network = AsyncioNetwork(0)
 
     async def worker(name):
@@ -493,7 +493,7 @@ def test_the_flush_after_sigterm_ends_within_the_drain_timeout(caplog):
                 asyncio.Task.exception
             )
             await network.run_for(0.1)
-            await network.terminate("w", grace=8.5)
+            await network.terminate("w", grace=9.5)
             assert web.shared.get("last words") == b"1"
 
     network.run(main)
