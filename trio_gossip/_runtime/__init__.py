@@ -74,8 +74,8 @@ The block of ``open_cluster`` ends on member ``a``, while one of its jobs is in 
 that calls ``flush()``.
 
 1. ``_api/running.py:running`` calls ``_runtime/drain.py:Draining.leave``. The drain waits for
-   handlers and jobs, flushes the outputs, and gives up after ``drain_timeout``. Replicas are handed
-   over and saved in this step. The member then announces its leave.
+   handlers and jobs, cuts those that outlast ``drain_timeout``, and flushes the outputs. Replicas
+   are handed over and saved in this step. The member then announces its leave.
 2. The member's tasks are cancelled. ``_runtime/driver.py:Driver.run`` sets ``stopped``, so that the
    engine takes no further turn, and calls ``_runtime/stop_timer.py:StopTimer.start``. A failed
    transport leads here directly, without a drain.

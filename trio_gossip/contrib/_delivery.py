@@ -65,7 +65,7 @@ class Delivery:
             return
         with suppress(LocalProtocolError):  # the member has stopped, after a flush of its own
             if missing := self.cluster.flush_topics():
-                text = "%s did not confirm messages, which are lost if this process ends now"
+                text = "%s did not confirm messages, which were dropped or end with this process"
                 self._losses.record("unconfirmed", text, ", ".join(missing))
 
 
