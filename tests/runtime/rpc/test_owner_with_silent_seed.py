@@ -12,7 +12,7 @@ SILENT = "10.0.0.9"
 
 async def start(network, stack, name, host, seeds):
     async def worker(name):
-        async with open_member(cluster="shop", join=seeds) as member:
+        async with open_member(cluster="shop", join=seeds, start_timeout=2) as member:
 
             @member.answers("who")
             async def who(question):
