@@ -72,11 +72,20 @@ class FirstHost(ExitStack):
         self._host, silent = self.enter_context(hosts(2, "10.9.0.{}/24"))
         silent.raise_firewall()
 
-    def python(self, *arguments):
-        command = [*self._host.prefix, *WITH_RESOLVER, sys.executable, *arguments]
-        program = Program(command, self._folder, self._variables)
+    def start(self, *command):
+        isolated = [*self._host.prefix, *WITH_RESOLVER, *command]
+        program = Program(isolated, self._folder, self._variables)
         self.callback(program.kill)
         return program
+
+    def python(self, *arguments):
+        return self.start(sys.executable, *arguments)
+
+    def use_redis_as_broker(self):
+        """Replace the example's directory, with which Celery puts no limit on a start."""
+        pytest.importorskip("redis")
+        read_until(self.start("redis-server", "--bind", "127.0.0.1"), "Ready to accept")
+        self._variables["CELERY_BROKER_URL"] = "redis://127.0.0.1"
 
     def serve(self, heading, *options):
         install, command = block(heading, "sh").splitlines()
@@ -124,9 +133,11 @@ def test_a_web_server_responds_with_its_first_workers(host, fault, heading, name
     assert "SIGKILL" not in log
 
 
+@pytest.mark.needs("Redis")
 @pytest.mark.parametrize("fault", only_in_ci(["silent seed"], list(SEEDS)))
 @pytest.mark.parametrize("start", only_in_ci(["early"], ["early", "with a task"]))
 def test_celery_replaces_its_only_pool_process(host, tmp_path, fault, start):
+    host.use_redis_as_broker()
     if start == "early":
         with (tmp_path / "celery_app.py").open("a") as file:
             file.write(block("Start the member before the first task", "python"))
