@@ -361,3 +361,28 @@ async def test_a_subscription_of_the_library_does_not_confirm_a_message(gossip_n
         with observe_events(b):
             await assert_refused(a, b"1")
         assert b.statistics().messages_unread == 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("steps", range(0, 15, 2))
+async def test_a_program_can_subscribe_for_the_first_time_while_its_member_fails(
+    gossip_network, steps
+):
+    async def fail():
+        raise OSError("the transport has failed")
+
+    async def receive(a):
+        async with open_member("b", join=[a.local.address], store="gossip.db") as b:
+            await send(a, b"1")
+            b._driver.nursery.start_soon(fail)
+            with trio.CancelScope(shield=True):
+                for _ in range(steps):
+                    await trio.lowlevel.checkpoint()
+                # After the member's end, the message counts as unread instead.
+                counts.append(len(await read(b.events())) + b.statistics().messages_unread)
+
+    counts = []
+    async with gossip_network.clusters("a") as (a,):
+        with pytest.raises(OSError, match="the transport has failed"):
+            await receive(a)
+    assert counts == [1]
