@@ -4,13 +4,14 @@ import signal
 import socket
 import subprocess
 import sys
+import threading
 
 import pytest
 import trio
 
 from tests.cli.processes import environment
 from tests.compatibility.mixed import PATIENCE
-from trio_gossip import open_member
+from trio_gossip import open_member, start_member
 from trio_gossip._bootstrap.snapshot import Snapshot
 
 pytestmark = pytest.mark.sockets
@@ -43,6 +44,42 @@ async def test_a_member_that_rejoins_by_its_snapshot_begins_with_the_keys(
             async with open_member("after", snapshot=file, **endless, **OPTIONS) as member:
                 assert member.shared.get_text("motd") == "hello"
                 assert member.is_ready
+
+
+HOLDER = """
+import sys, trio_gossip
+
+with trio_gossip.start_member("peer", "127.0.0.1:0") as member:
+    member.shared.set_text("motd", "hello")
+    print(member.local.address)
+    sys.stdin.read()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform == "win32", reason="needs POSIX signals")
+def test_a_start_waits_for_a_paused_member_of_its_snapshot(tmp_path):
+    file = tmp_path / "members"
+    with subprocess.Popen(
+        [sys.executable, "-uc", HOLDER],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+        env=environment(),
+    ) as peer:
+        pause = threading.Timer(4, peer.send_signal, [signal.SIGCONT])
+        try:
+            with start_member(
+                "before", join=[peer.stdout.readline().strip()], snapshot=file, **OPTIONS
+            ):
+                pass
+            peer.send_signal(signal.SIGSTOP)
+            pause.start()
+            with start_member("after", snapshot=file, **OPTIONS) as member:
+                assert member.shared.get_text("motd") == "hello"
+        finally:
+            pause.cancel()
+            peer.kill()
 
 
 WAITING = """
