@@ -14,6 +14,7 @@ from trio_gossip import (
     AnswerError,
     Config,
     LocalProtocolError,
+    PeerUnreachableError,
     QuestionRefusedError,
     open_member,
     start_member,
@@ -193,7 +194,7 @@ def test_a_failing_member_ends_its_calls_waits_for_its_handlers_and_leaks_no_fil
         with pytest.raises(ZeroDivisionError):
             await fail()
         assert ended == [True]
-        with pytest.raises(LocalProtocolError, match="has stopped"):
+        with pytest.raises(PeerUnreachableError, match="did not end within its drain_timeout"):
             await calls[0]
         assert set(os.listdir("/dev/fd")) <= before
 
