@@ -29,6 +29,7 @@ WAITS = {
     "Cluster.ask_owner": lambda a: a.ask_owner("key", "forever", tag="role=b"),
     "Cluster.ask_owner_json": lambda a: a.ask_owner_json("key", "forever", tag="role=b"),
     "Cluster.backup": lambda a: a.backup("unused.db"),
+    "Cluster.confirm": lambda a: a.confirm(timeout=200),
     "Cluster.events": lambda a: a.events(),
     "Cluster.flush_topics": lambda a: a.flush_topics(),
     "Cluster.forget": lambda a: a.forget("nobody"),
