@@ -33,13 +33,13 @@ def find_missing(kind):
     return None
 
 
-def start_broker(kind, stack):
+def start_broker(kind, stack, *arguments):
     """Start a server on a free port, and return its process and address once it listens."""
     with socket.create_server(("127.0.0.1", 0)) as probe:
         _, port = probe.getsockname()
     program, *options = SERVERS[kind]
     server = subprocess.Popen(
-        [find_program(program), *options, str(port)],
+        [find_program(program), *options, str(port), *arguments],
         cwd=stack.enter_context(tempfile.TemporaryDirectory()),
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,

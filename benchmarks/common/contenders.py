@@ -32,14 +32,14 @@ class Contender:
     MODULE: str
     """The module that each worker runs. A subclass names it, and adds its commands."""
 
-    def __init__(self, stack, kind, checkout, topics):
+    def __init__(self, stack, kind, checkout, topics, server_arguments=()):
         """Start a worker for each list of ``topics``, subscribed to those."""
         self.lost = 0
         self._topics = topics
         self._pids = []
         address = None
         if kind == "redis":
-            server, address = start_broker(kind, stack)
+            server, address = start_broker(kind, stack, *server_arguments)
             self._pids.append(server.pid)
         self._children = stack.enter_context(Children())
         command = module_command(self.MODULE, kind, str(checkout))

@@ -244,7 +244,7 @@ async def main(contender, checkout):
     await obey(contender, checkout, commands)
 
 
-def main_on_trio(checkout):
+def main_on_trio(contender, checkout):
     import trio
 
     async def commands():
@@ -254,13 +254,13 @@ def main_on_trio(checkout):
             for line in lines:
                 yield line
 
-    trio.run(obey, OursOnTrio, checkout, commands())
+    trio.run(obey, contender, checkout, commands())
 
 
 if __name__ == "__main__":
     kind, checkout = sys.argv[1:]
     if kind == "trio":
-        main_on_trio(checkout)
+        main_on_trio(OursOnTrio, checkout)
     else:
         contenders = {"redis": Redis, "grpc": Grpc, "grpc+tls": GrpcWithTls, "ours": Ours}
         asyncio.run(main(contenders[kind], checkout))
