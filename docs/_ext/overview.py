@@ -23,7 +23,7 @@ VARIANTS = ("_json", "_text")
 
 PARTS = {
     "Running a member": "open_member start_member is_ready wait_ready",
-    "State": "shared state expiring SharedValue ClusterShared ClusterState ExpiringMap",
+    "State": "shared state expiring confirm SharedValue ClusterShared ClusterState ExpiringMap",
     "Replicas": "replicate Replica",
     "Pub/sub": "publish subscribe flush_topics Topic Messages",
     "Presence": "presence ClusterPresence",

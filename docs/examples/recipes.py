@@ -2,24 +2,17 @@
 
 import hashlib
 import hmac
-import logging
 import os
 import secrets
 
 from trio_gossip import PeerUnreachableError
 
-logger = logging.getLogger(__name__)
-
 TOKEN_SECONDS = 3600  # at least as long as a token is valid
-SCRIPT_TAGS = {"role": "script"}  # for every short-lived member
 
 
 async def revoke(cluster, token_id):
-    revoked = cluster.expiring("revoked", ttl=TOKEN_SECONDS)
-    revoked.set_json(token_id, True)
-    late = await revoked.flush(timeout=revocation_timeout(cluster))
-    report_late(cluster, late, "revocation")
-    check_ready(cluster)  # last, so that even an unready member stops accepting the token
+    cluster.expiring("revoked", ttl=TOKEN_SECONDS).set_json(token_id, True)
+    await cluster.confirm()
 
 
 def is_revoked(cluster, token_id):
@@ -31,33 +24,6 @@ def check_ready(cluster):
     """Raise if the member has the setting quorum, and may lack what others have written."""
     if cluster.config.quorum and not cluster.is_ready:
         raise PeerUnreachableError("this member is not ready: try another one")
-
-
-def revocation_timeout(cluster):
-    """Return the seconds to wait. With a quorum, they outlast the lease of a cut-off member."""
-    config = cluster.config
-    if not config.quorum:
-        return 1
-    # The lease is three quarters of the silence for which a member is declared failed.
-    if config.detector == "memberlist":
-        return config.suspicion_mult * config.probe_interval
-    return config.floor_silent
-
-
-def report_late(cluster, late, what):
-    """Log the members that have not confirmed a write, and raise if no server has."""
-    if not late:
-        return
-    logger.warning("these members have not confirmed a %s: %s", what, ", ".join(late))
-    if other_servers(cluster).issubset(late):  # or if a lone member's store has not saved
-        raise PeerUnreachableError(f"only this process is known to have the {what}")
-
-
-def other_servers(cluster):
-    """Return the peers' names, without scripts, which soon exit."""
-    scripts = cluster.members(tag=SCRIPT_TAGS)
-    servers = {member.name for member in cluster.members()} - {member.name for member in scripts}
-    return servers - {cluster.local.name}
 
 
 IDLE_SECONDS = 1800
@@ -92,11 +58,8 @@ async def log_out(cluster, session_id):
         return  # a made-up id must take no room
     sessions = cluster.expiring("sessions", ttl=IDLE_SECONDS)
     sessions.delete(session_id)  # first, because this works even if the maps are full
-    logouts = open_logouts(cluster, session_id)
-    logouts.set_json(session_id, True)
-    late = await logouts.flush(timeout=revocation_timeout(cluster))
-    report_late(cluster, late, "logout")
-    check_ready(cluster)  # last, so that even an unready member ends the session
+    open_logouts(cluster, session_id).set_json(session_id, True)
+    await cluster.confirm()
 
 
 def open_logouts(cluster, session_id):

@@ -3,24 +3,18 @@
 import asyncio
 import os
 import sys
-from contextlib import suppress
 
-from recipes import SCRIPT_TAGS, other_servers, revoke
+from recipes import revoke
 
 from trio_gossip import open_member
 
+SCRIPT_TAGS = {"role": "script"}  # for every short-lived member
+
 
 def check_not_alone(cluster):
-    """Fail without a server, because flush then succeeds too."""
-    if not other_servers(cluster):
+    """Fail without a server, because a lone member confirms its own writes."""
+    if len(cluster.members()) == len(cluster.members(tag=SCRIPT_TAGS)):
         raise ConnectionError("the token is not revoked: no server was reached")
-
-
-async def wait_for_quorum(cluster):
-    """Wait for a quorum, but not for a lost one: revoke then writes before it raises."""
-    if cluster.config.quorum:
-        with suppress(TimeoutError):
-            await asyncio.wait_for(cluster.wait_ready(), 10)
 
 
 async def main(token_id):
@@ -31,7 +25,6 @@ async def main(token_id):
         # The empty meta overrules that of a configuration file, which excludes tags.
         open_member(cluster="shop", tags=SCRIPT_TAGS, meta=b"", env=True) as cluster,
     ):
-        await wait_for_quorum(cluster)
         check_not_alone(cluster)
         await revoke(cluster, token_id)
         check_not_alone(cluster)  # the last server may have failed meanwhile

@@ -9,6 +9,7 @@ async def main(price, *seeds):
         if not cluster.members(tag="role=server"):
             return "no server was reached"
         cluster.shared.set_text("price", price)
+        await cluster.confirm()
         cluster.publish("prices", price.encode())
         late = await cluster.flush_topics()
     return f"not confirmed by {late}" if late else None

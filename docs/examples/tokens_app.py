@@ -3,7 +3,7 @@
 import os
 
 from flask import Flask
-from recipes import TOKEN_SECONDS, check_ready, is_revoked, report_late, revocation_timeout
+from recipes import TOKEN_SECONDS, is_revoked
 
 from trio_gossip import start_member
 
@@ -23,11 +23,8 @@ def get_cluster():
 @app.post("/revoke/<token_id>")
 def revoke(token_id):
     cluster = get_cluster()
-    revoked = cluster.expiring("revoked", ttl=TOKEN_SECONDS)
-    revoked.set_json(token_id, True)
-    late = revoked.flush(timeout=revocation_timeout(cluster))
-    report_late(cluster, late, "revocation")
-    check_ready(cluster)
+    cluster.expiring("revoked", ttl=TOKEN_SECONDS).set_json(token_id, True)
+    cluster.confirm()
     return {"revoked": True}
 
 

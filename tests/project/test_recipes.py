@@ -3,9 +3,8 @@
 import asyncio
 import hmac
 import runpy
-from contextlib import suppress
+from contextlib import asynccontextmanager, suppress
 from datetime import timedelta
-from functools import partial
 from unittest.mock import Mock
 
 import pytest
@@ -17,6 +16,7 @@ from trio_gossip import (
     LocalProtocolError,
     MemberGoneError,
     PeerUnreachableError,
+    UnconfirmedError,
     open_member,
     start_member,
 )
@@ -127,25 +127,19 @@ async def test_a_login_raises_once_no_peer_responds_and_works_when_one_does(goss
 
 @pytest.mark.long
 @TAKING_BACK
-async def test_late_members_are_logged_and_are_an_error_only_if_all_peers_are(
-    gossip_network, caplog, take_back
+async def test_taking_back_outlasts_a_hung_peer_but_raises_for_a_live_one_that_it_cannot_reach(
+    gossip_network, take_back
 ):
-    def logged():
-        records = [record for record in caplog.records if record.name == "recipes"]
-        return [record.getMessage().rpartition(": ")[2] for record in records]
-
     async with gossip_network.clusters("a", "b", "c") as (a, _, _):
         session_id = await recipes.log_in(a, "ann")
-        await take_back(a, session_id)
-        assert logged() == []
+        with gossip_network.cut("a", "c"), pytest.raises(UnconfirmedError) as unconfirmed:
+            await take_back(a, session_id)
+        assert list(unconfirmed.value.missing) == ["c"]
+
+        await gossip_network.wait_agreed()
         gossip_network.pause("c")
         await take_back(a, session_id)
-        assert logged() == ["c"]
-
-    async with gossip_network.clusters("d", "e") as (d, _):
-        with gossip_network.pause("e"), pytest.raises(PeerUnreachableError, match="only this"):
-            await take_back(d, session_id)
-        assert logged() == ["c", "e"]
+        assert sorted(member.name for member in a.members()) == ["a", "b"]
 
 
 @TAKING_BACK
@@ -154,7 +148,7 @@ async def test_a_lone_worker_raises_only_if_its_store_does_not_save(gossip_netwo
         await a.wait_ready()
         session_id = await recipes.log_in(a, "ann")
         await take_back(a, session_id)
-        with gossip_network.lock_store("a"), pytest.raises(PeerUnreachableError):
+        with gossip_network.lock_store("a"), pytest.raises(UnconfirmedError, match="saved"):
             await take_back(a, session_id)
 
 
@@ -240,7 +234,7 @@ async def test_a_logout_ends_its_session_even_if_the_maps_are_full(gossip_networ
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("fault", [None, "firewall", "crash"])
+@pytest.mark.parametrize("fault", [None, "firewall", "crash", "pause"])
 def test_the_script_fails_unless_it_has_reached_a_member(monkeypatch, fault):
     network = AsyncioNetwork()
     errors = []
@@ -250,10 +244,14 @@ def test_the_script_fails_unless_it_has_reached_a_member(monkeypatch, fault):
         await cluster.wait_member("web", state="failed")
         await recipes.revoke(cluster, token_id)
 
+    async def pause_and_revoke(cluster, token_id):
+        network.pause("web")
+        await recipes.revoke(cluster, token_id)
+
     async def script(_name):
         try:
             await revoke_token.main("stolen")
-        except ConnectionError as error:
+        except (ConnectionError, UnconfirmedError) as error:
             errors.append(error)
 
     async def main():
@@ -268,19 +266,12 @@ def test_the_script_fails_unless_it_has_reached_a_member(monkeypatch, fault):
 
     if fault == "crash":
         monkeypatch.setattr(revoke_token, "revoke", crash_and_revoke)
+    if fault == "pause":
+        monkeypatch.setattr(revoke_token, "revoke", pause_and_revoke)
     monkeypatch.setattr(
         revoke_token, "open_member", lambda **options: open_member(join=["web"], **options)
     )
     network.run(main)
-
-
-@pytest.mark.long
-async def test_a_script_does_not_confirm_a_revocation_for_a_frozen_server(gossip_network):
-    async with gossip_network.clusters("web", "first", "second") as (_, first, second):
-        second.update_tags(recipes.SCRIPT_TAGS)
-        await gossip_network.wait_agreed()
-        with gossip_network.pause("web"), pytest.raises(PeerUnreachableError, match="only this"):
-            await recipes.revoke(first, "stolen")
 
 
 @pytest.mark.long
@@ -289,10 +280,13 @@ def test_scripts_that_reach_only_each_other_fail(monkeypatch):
     failed = set()
     all_have_met = asyncio.Barrier(len(NAMES))
 
-    async def wait_for_all(cluster):
-        for name in NAMES:
-            await cluster.wait_member(name)
-        await all_have_met.wait()
+    @asynccontextmanager
+    async def open_and_meet(**options):
+        async with open_member(join=NAMES, **options) as cluster:
+            for name in NAMES:
+                await cluster.wait_member(name)
+            await all_have_met.wait()
+            yield cluster
 
     async def script(name):
         try:
@@ -304,8 +298,7 @@ def test_scripts_that_reach_only_each_other_fail(monkeypatch):
         async with network.programs(script, *NAMES):
             await network.run_for(31)
 
-    monkeypatch.setattr(revoke_token, "open_member", partial(open_member, join=NAMES))
-    monkeypatch.setattr(revoke_token, "wait_for_quorum", wait_for_all)
+    monkeypatch.setattr(revoke_token, "open_member", open_and_meet)
     network.run(main)
     assert failed == set(NAMES)
 
@@ -320,7 +313,6 @@ def test_the_script_runs_with_the_metadata_of_a_server_in_its_environment(
         monkeypatch.setenv("TRIO_GOSSIP_BIND", "127.0.0.1:0")
         monkeypatch.setenv("TRIO_GOSSIP_JOIN", str(web.local.address))
         monkeypatch.setenv(variable, "role=web")
-        monkeypatch.setattr(recipes, "revocation_timeout", lambda _: 30)  # for a busy machine
         asyncio.run(revoke_token.main("stolen"))
         assert recipes.is_revoked(web, "stolen")
     assert "is ignored" not in caplog.text

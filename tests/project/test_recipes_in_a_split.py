@@ -3,6 +3,7 @@
 import asyncio
 import runpy
 import time
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -30,7 +31,7 @@ def keys_of(member, name, ttl):
 
 
 class Unready:
-    """A member that is unready for a reason that ``flush`` ignores, as while it catches up."""
+    """A member that says that it is not ready, as while it drains."""
 
     is_ready = False
 
@@ -101,26 +102,6 @@ async def test_the_far_side_has_stopped_when_a_revocation_returns(gossip_network
             assert not c.is_ready
 
 
-async def test_without_the_setting_a_revocation_waits_for_a_second(gossip_network):
-    async with gossip_network.clusters(*HOSTS) as (a, _, c):
-        with gossip_network.isolate(c):
-            began = gossip_network.now
-            await recipes.revoke(a, "stolen")
-            assert gossip_network.now - began == pytest.approx(1)
-
-
-async def test_an_unready_member_with_its_lease_also_writes_and_then_raises(gossip_network):
-    async with gossip_network.clusters("a", "b", quorum=["a"]) as (a, b):
-        await gossip_network.run_for(5)
-        session_id = await recipes.log_in(a, "ann")
-        with pytest.raises(PeerUnreachableError, match="not ready"):
-            await recipes.revoke(Unready(b), "stolen")
-        with pytest.raises(PeerUnreachableError, match="not ready"):
-            await recipes.log_out(Unready(b), session_id)
-        assert recipes.is_revoked(a, "stolen")
-        assert recipes.get_user(a, session_id) is None
-
-
 async def test_without_the_setting_an_unready_member_serves(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, _):
         member = Unready(a)
@@ -130,6 +111,28 @@ async def test_without_the_setting_an_unready_member_serves(gossip_network):
         await recipes.log_out(member, session_id)
         await recipes.revoke(member, "stolen")
         assert recipes.is_revoked(member, "stolen")
+
+
+def test_the_script_waits_for_its_quorum(monkeypatch):
+    network = AsyncioNetwork()
+    succeeded = []
+
+    async def script(name):
+        await revoke_token.main("stolen")
+        succeeded.append(name)
+
+    async def main():
+        async with (
+            network.cluster("web", cluster="shop", quorum=["web"]) as web,
+            network.programs(script, "admin"),
+        ):
+            await network.run_for(29)
+            assert recipes.is_revoked(web, "stolen")
+
+    open_with_quorum = partial(open_member, join=["web"], quorum=["web"])
+    monkeypatch.setattr(revoke_token, "open_member", open_with_quorum)
+    network.run(main)
+    assert succeeded == ["admin"]
 
 
 def test_the_script_revokes_on_its_own_side_and_then_fails(monkeypatch):

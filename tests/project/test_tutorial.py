@@ -78,15 +78,15 @@ def test_step_4_passes(terminal):
     assert "5 passed" in terminal.start(blocks(4, "sh")[0]).read_all()
 
 
-def test_step_4_loses_the_flag_only_in_a_crash_right_after_the_write(terminal):
+def test_step_4_loses_the_flag_in_a_crash_only_without_confirm(terminal):
     pytest.importorskip("pytest_asyncio")
-    crash = blocks(4, "python")[0].replace("terminate", "crash")
+    terminal.save("test_app.py", blocks(4, "python")[0].replace("terminate", "crash"))
     terminal.save("app.py", app_after(4))
-    terminal.save("test_later.py", crash)
-    terminal.save("test_at_once.py", crash.replace("await asyncio.sleep(1)", ""))
+    assert "1 passed" in terminal.start("pytest").read_all()
+
+    terminal.save("app.py", app_after(4).replace("    await app.state.cluster.confirm()\n", ""))
     printed = terminal.start("pytest").read_all()
-    assert "1 failed, 1 passed" in printed
-    assert "FAILED test_at_once.py" in printed
+    assert "1 failed" in printed
     assert "{'beta': None}" in printed
 
 

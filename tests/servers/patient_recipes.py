@@ -18,7 +18,5 @@ def patient_recipes():
     """Return the text of ``recipes.py``, with a longer timeout wherever it has one second."""
     text = (ROOT / "docs/examples/recipes.py").read_text()
     seconds = PATIENCE / 3  # gunicorn kills a worker whose request takes 30 seconds
-    for pattern in ("timeout={})", "return {}\n"):
-        assert pattern.format(1) in text
-        text = text.replace(pattern.format(1), pattern.format(seconds))
-    return text
+    assert "timeout=1)" in text
+    return text.replace("timeout=1)", f"timeout={seconds})")

@@ -2,13 +2,10 @@
 
 import os
 import signal
-import sqlite3
-import time
-from contextlib import closing
 
 import pytest
 
-from tests.project.terminal import PATIENCE, Terminal
+from tests.project.terminal import Terminal
 from tests.project.tutorial import app_after
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -49,16 +46,6 @@ def expect_workers(server, flags):
     return list(workers)
 
 
-def wait_saved(path, count):
-    """Wait until the file has ``count`` flags. A program gets no event for that."""
-    deadline = time.monotonic() + PATIENCE
-    with closing(sqlite3.connect(path)) as database:
-        query = "SELECT count(*) FROM records WHERE tab = 'shared'"
-        while database.execute(query).fetchall() != [(count,)]:
-            assert time.monotonic() < deadline
-            time.sleep(0.05)
-
-
 def test_flags_survive_sighup_a_full_restart_and_sigkill_of_all_workers(tmp_path):
     for package in ("fastapi", "gunicorn", "uvicorn_worker"):
         pytest.importorskip(package)
@@ -78,7 +65,6 @@ def test_flags_survive_sighup_a_full_restart_and_sigkill_of_all_workers(tmp_path
         workers = expect_workers(server, "a,b")
 
         assert terminal.curl(f"curl -X PUT {URL}/c?on=true")[0] == 204
-        wait_saved(tmp_path / "gossip.db", 3)
         for pid in workers:
             os.kill(pid, signal.SIGKILL)
         expect_workers(server, "a,b,c")

@@ -1,4 +1,4 @@
-from trio_gossip import PeerUnreachableError
+from trio_gossip import UnconfirmedError
 from trio_gossip.testing import GossipNetwork
 
 HOSTS = ["web-1", "web-2", "web-3"]
@@ -25,14 +25,14 @@ async def main():
         report("At first:", members)
 
         with network.partition(["web-1", "web-2"], ["web-3"]):
-            revoked = web_1.expiring("revoked", ttl=3600)
-            revoked.set_json("stolen", True)
-            await revoked.flush()  # without a timeout, this waits until web-3 has failed
+            web_1.expiring("revoked", ttl=3600).set_json("stolen", True)
+            await web_1.confirm()  # this waits until web-3 is declared failed
             report("With web-3 cut off, once web-1 has revoked the token:", members)
+            web_3.expiring("revoked", ttl=3600).set_json("leaked", True)
             try:
-                await web_3.expiring("revoked", ttl=3600).flush()
-            except PeerUnreachableError:
-                print("  web-3 cannot flush")
+                await web_3.confirm()
+            except UnconfirmedError:
+                print("  web-3 cannot confirm a write")
 
         await web_3.wait_ready()
         report("After the network has healed:", members)
