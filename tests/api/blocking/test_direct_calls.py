@@ -178,7 +178,7 @@ def test_a_failing_member_ends_its_calls_waits_for_its_handlers_and_leaks_no_fil
         try:
             await asyncio.Event().wait()
         finally:
-            await asyncio.sleep(0)
+            await asyncio.sleep(0.1)  # a cleanup that is still running when the member stops
             ended.append(True)
 
     async def fail():
