@@ -137,7 +137,7 @@ async def test_an_agent_without_peers_ends_with_its_parent_and_reports_lost_line
         await ann.type("\n".join(LINES[:count]).encode())
         await ann.process.stdin.aclose()
         await ann.error_line(b"leaving before all of standard input was broadcast")
-        assert await ann.end() == 0
+        assert await ann.end() == 1
         assert ann.errors.count(b"\n") == 1
 
 

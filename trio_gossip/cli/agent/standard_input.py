@@ -45,7 +45,7 @@ class InputBroadcaster:
         self._config = config
         self._leave_at_eof = leave_at_eof
         self._is_read_to_end = False
-        self._unsent = 0
+        self.unsent = 0
         """The number of lines that were read, and have not been broadcast."""
 
     async def run(self) -> None:
@@ -57,13 +57,13 @@ class InputBroadcaster:
                 async for line in lines:
                     if not await self._broadcast(line):
                         break
-                    self._unsent -= 1
+                    self.unsent -= 1
                 nursery.cancel_scope.cancel()
         finally:
-            if self._unsent:
+            if self.unsent:
                 logger.warning(
                     "leaving before all of standard input was broadcast; lines lost: at least %d",
-                    self._unsent,
+                    self.unsent,
                 )
 
     async def wait_gossiped(self) -> None:
@@ -79,7 +79,7 @@ class InputBroadcaster:
                     "a line of more than %d bytes is too long, not broadcast", LINE_BYTES_MAX
                 )
                 return
-            self._unsent += 1
+            self.unsent += 1
             await channel.send(line)
 
         with channel:
