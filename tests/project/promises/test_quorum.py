@@ -1,46 +1,60 @@
-"""The recipe "Revoked tokens" on members that have the ``quorum`` of "When the network splits".
+"""The recipes for revoked tokens and for flags, with the ``quorum`` of "When the network splits".
 
-Once ``revoke`` has returned, no member accepts the token unless it was named as late, even if it is
-cut off or resumes from a pause. The manual makes exceptions for a single cut link, for a majority
-that changes sides, and for one that restarts. So one member at a time is hit, and no link is cut.
+Once ``confirm`` has returned, no ready member lacks the write, even if it is cut off, resumes from
+a pause, or has just started. Two of the three members are hit at a time, so the majority can
+restart or change sides.
 """
+
+from functools import partial
 
 import pytest
 
+from tests.project.promises.ledger import EACH_KIND, STALE, TOKENS, Ledger, Tokens
 from tests.project.promises.recipe import Recipe
-from tests.project.promises.tokens import ACCEPTED, REVOCATION, Tokens
 from tests.project.promises.verdicts import find_broken_promise
 from trio_gossip import open_member
 
 MEMBER = Recipe.find("operate/partitions.md", "async with open_member(")
 NAMES = ["web-1", "web-2", "web-3"]
+FAULTS = ("partition", "cut", "pause", "crash", "terminate")
 
 
-async def play(network, member, revocation):
-    tokens = Tokens(network, revocation)
+async def play(network, member, keys):
+    ledger = Ledger(network, keys)
 
     async def worker(_name):
-        await member.run_around(tokens.serve, open_member=open_member)
+        open_with_store = partial(open_member, store="/data/gossip.db")
+        await member.run_around(ledger.serve, open_member=open_with_store)
 
     network.slow((0.005, 0.05))
     async with network.programs(worker, *NAMES):
         await network.wait_agreed()
-        async with network.random_faults("partition", "pause", "crash", "terminate"):
+        await network.run_for(10)  # so that there are writes to lose, whatever the faults allow
+        async with network.random_faults(*FAULTS, at_once=2):
             await network.run_for(60)
-        await tokens.check(NAMES)
+        await ledger.stop_writing()
+        ledger.check_never_stale()
+        ledger.check_kept(NAMES)
 
 
 @pytest.mark.history(8, quick=0)
-async def test_with_a_quorum_no_side_accepts_a_revoked_token(gossip_network):
-    await play(gossip_network, MEMBER, REVOCATION)
+@EACH_KIND
+async def test_with_a_quorum_no_ready_member_lacks_a_confirmed_write(gossip_network, keys):
+    await play(gossip_network, MEMBER, keys)
+
+
+@pytest.mark.long
+@EACH_KIND
+def test_without_confirm_a_ready_member_lacks_a_write(keys):
+    find_broken_promise(STALE, play, MEMBER, keys.without_confirm())
 
 
 @pytest.mark.long
 def test_without_a_quorum_the_far_side_accepts_a_revoked_token():
-    find_broken_promise(ACCEPTED, play, MEMBER.without(", quorum=HOSTS"), REVOCATION)
+    find_broken_promise(STALE, play, MEMBER.without(", quorum=HOSTS"), TOKENS)
 
 
 @pytest.mark.long
 def test_without_the_check_of_readiness_the_far_side_accepts_a_revoked_token():
-    unchecked = REVOCATION.without("check_ready(cluster)\n    return", instead="return")
-    find_broken_promise(ACCEPTED, play, MEMBER, unchecked)
+    unchecked = TOKENS.recipe.without("check_ready(cluster)\n    return", instead="return")
+    find_broken_promise(STALE, play, MEMBER, Tokens(unchecked))
