@@ -69,6 +69,31 @@ class Commands:
     async def delete(self, key):
         self._cluster.shared.delete(key)
 
+    async def write_and_confirm(self, value):
+        """Write a key of each kind, or delete it for None. Return who has not confirmed."""
+        cluster = self._cluster
+        for keys in (cluster.shared, cluster.state, cluster.expiring("pages", ttl=HOUR)):
+            if value is None:
+                keys.delete("confirmed")
+            else:
+                keys.set_text("confirmed", value)
+        return await self.confirm()
+
+    async def confirm(self):
+        try:
+            await self._cluster.confirm()
+        except GossipError as error:
+            return error.missing
+        return {}
+
+    async def read_confirmed(self, writer):
+        cluster = self._cluster
+        return [
+            cluster.shared.get_text("confirmed"),
+            cluster.state.get_text("confirmed", writer),
+            cluster.expiring("pages", ttl=HOUR).get_text("confirmed"),
+        ]
+
     async def wait_for_keys(self, keys):
         await until(lambda: sorted(item.key for item in self._cluster.shared.items()) == keys)
 

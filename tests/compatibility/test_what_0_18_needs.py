@@ -86,6 +86,27 @@ def test_members_shows_the_version_of_each(start, socket_folder):
     assert shown == {"old": PREVIOUS, "new": CURRENT}
 
 
+# -- records as receipts, without a roster ----------------------------------------------
+
+
+def test_a_member_of_0_18_can_read_a_confirmed_write_or_deletion(start):
+    old, new = start("old"), start("new")
+    connect(old, new)
+    for value in ("first", "x" * 60_000, None):
+        assert new("write_and_confirm", value) == {}
+        assert old("read_confirmed", "new") == [value] * 3
+
+
+def test_a_full_member_of_0_18_confirms_nothing(start):
+    old = start("old", state_records_max=1, state_owner_records_max=1)
+    new = start("new")
+    connect(old, new)
+    new("write", "first")
+    assert new("confirm") == {}
+    new("write", "second")
+    assert "its state is full" in new("confirm")["old"]
+
+
 # -- the flags 4 and 8 of job messages --------------------------------------------------
 
 

@@ -47,7 +47,14 @@ def test_the_streams_of_members_leave_the_shared_slots_to_joiners():
 
 
 def test_a_small_cluster_reserves_nothing():
-    assert fill(InboundSlots(), "host", members_on(["host"], 25)) == INBOUND_PER_HOST_MAX
+    assert (
+        fill(
+            InboundSlots(),
+            "host",
+            members_on(["host"], INBOUND_PER_HOST_MAX // RESERVED_PER_MEMBER),
+        )
+        == INBOUND_PER_HOST_MAX
+    )
 
 
 def test_members_behind_a_proxy_have_slots_there_until_they_are_gone():

@@ -25,6 +25,9 @@ def test_a_bare_engine_neither_limits_the_values_nor_causes_a_warning(caplog):
             keys.set("k", LARGEST)
             assert await keys.flush() == ()
             assert b.expiring("keys", ttl=60).get("k") == LARGEST
+            a.shared.set("k", b"v")
+            await a.confirm()
+            assert b.shared.get("k") == b"v"
             assert "'bare'" not in caplog.text
 
     asyncio.run(asyncio.wait_for(write_beside_a_bare_engine(), 60))

@@ -59,6 +59,10 @@ class RateLimiter:
         cost = size / BYTES_PER_UNIT + records / RECORDS_PER_UNIT
         self._buckets.put(peer, _Bucket(self._units_left(peer, now) - cost, now), PEERS_MAX)
 
+    def refund(self, peer: str, now: float, *, size: int) -> None:
+        """Take back the charge for one request of ``size`` bytes."""
+        self.charge(peer, now, size=-size - BYTES_PER_UNIT)
+
     def _units_left(self, peer: str, now: float) -> float:
         bucket = self._buckets.get(peer)
         if bucket is None:

@@ -1,0 +1,65 @@
+"""The gaps that follow from this member's own standing, and from the marks of expiring keys."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from trio_gossip.services._confirm.gaps import Gap, Reason
+from trio_gossip.services._expiring.channels import MemberReport
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
+
+    from trio_gossip.services._expiring.channels import Sender
+
+
+class Standing(NamedTuple):
+    """What this member knows about its own place in the cluster.
+
+    Attributes:
+        doubt: Why it may not know all members that serve, or an empty string.
+        is_outvoted: Whether most hosts of its quorum are silent.
+        may_overlap: Whether a member that no live process knows may still serve, on a lease from
+            processes that have ended. That is so after the majority has restarted.
+        has_left: Whether it has announced its leave, so that peers refuse its requests.
+    """
+
+    doubt: str = ""
+    is_outvoted: bool = False
+    may_overlap: bool = False
+    has_left: bool = False
+
+
+def own_reason(standing: Standing, *, has_writes: bool) -> Reason | None:
+    """Return why this member cannot vouch for the others, if it has such a reason."""
+    if standing.has_left and has_writes:
+        return Reason.LEFT
+    if standing.doubt:
+        return Reason.OUTVOTED if standing.is_outvoted else Reason.NOT_READY
+    if standing.may_overlap:
+        return Reason.NEW_QUORUM
+    return None
+
+
+def expiring_gaps(senders: Collection[Sender], mark: int, roster: int | None) -> list[Gap]:
+    """Return the gaps of the peers that may lack an expiring key from before a mark.
+
+    Args:
+        senders: The connection to each peer.
+        mark: The mark's number.
+        roster: The roster that the peers must have, or None if any will do.
+    """
+    # A newcomer acknowledges early, with only the writes since it became known. It fetches the rest
+    # before it is ready. But if this member crashes, it can do so only from a peer that has them.
+    has_second_copy = any(sender.acked >= mark for sender in senders)
+    gaps: list[Gap] = []
+    for sender in senders:
+        if sender.confirmed < mark:
+            gaps.append(Gap(sender.peer, Reason.SILENT))
+        elif MemberReport.FULL in sender.report:
+            gaps.append(Gap(sender.peer, Reason.FULL))
+        elif not has_second_copy:
+            gaps.append(Gap(sender.peer, Reason.FETCHING))
+        elif roster is not None and sender.roster not in (None, roster):
+            gaps.append(Gap(sender.peer, Reason.OTHER_ROSTER))
+    return gaps
