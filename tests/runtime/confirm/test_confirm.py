@@ -110,6 +110,17 @@ async def test_a_call_waits_for_a_slow_peer_and_a_cancelled_one_harms_no_other(
                 assert kind.get(b, "k") == b"v"
 
 
+async def test_a_write_spreads_although_the_call_beside_it_is_cancelled_at_once(gossip_network):
+    expiring = Kind("expiring")
+    async with gossip_network.clusters("a", "b") as (a, b):
+        await expiring.write(a, "first")
+        batch = a._driver.confirmer._join()
+        expiring.of(a).set("k", b"v")
+        a._driver.confirmer._leave(batch)
+        await trio.sleep(0.05)
+        assert expiring.get(b, "k") == b"v"
+
+
 async def test_a_timeout_of_zero_confirms_only_what_is_confirmed(gossip_network, kind):
     async with gossip_network.clusters("a", "b") as (a, _):
         assert list(await kind.fail_to_write(a, "k", timeout=0)) == ["b"]
