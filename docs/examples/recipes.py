@@ -1,5 +1,6 @@
 """Replacements for some uses of Redis, on asyncio. The page "Coming from Redis" explains them."""
 
+import asyncio
 import hashlib
 import hmac
 import os
@@ -86,17 +87,27 @@ def is_signed(session_id):
 
 def serve_rate_limit(cluster, requests, seconds):
     """Count the requests of the clients that this member owns, in fixed windows."""
-    counts = cluster.expiring("rate-limit", ttl=seconds)
+    windows = cluster.expiring("rate-windows", ttl=seconds)
+    unwritten = {}  # requests that only this member knows of, by window
 
     @cluster.answers_json("rate-limit")
     async def count(client):
-        used = counts.get_json(client, default=0)
-        left = counts.time_left(client)
-        if left is None:  # the window has ended, perhaps between the two reads
-            used = 0
-        if used < requests:
-            counts.set_json(client, used + 1, ttl=left)  # keep the window's end, or start a new one
-        return used < requests
+        window, written = windows.get_json(client, default=(None, 0))
+        left = windows.time_left(client)
+        if window is None or left is None:  # both, since it may end between the two reads
+            window = secrets.token_hex(8)
+            written = 0
+        used = written + unwritten.get(window, 0) + 1
+        if used > requests:
+            return False
+        # A write goes to all members, so most requests are counted only in memory.
+        if used in (1, requests) or used - written >= requests / 20:
+            windows.set_json(client, (window, used), ttl=left)  # keep the window's end, if any
+            written = used
+        if window not in unwritten:  # forget it once it has ended
+            asyncio.get_running_loop().call_later(seconds + 1, unwritten.pop, window)
+        unwritten[window] = used - written
+        return True
 
 
 async def is_allowed(cluster, client):

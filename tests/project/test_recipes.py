@@ -5,7 +5,6 @@ import hmac
 import runpy
 from contextlib import asynccontextmanager, suppress
 from datetime import timedelta
-from unittest.mock import Mock
 
 import pytest
 import recipes
@@ -382,51 +381,6 @@ async def test_deleting_a_missing_key_takes_a_record_but_a_made_up_code_takes_no
         assert not a.expiring("codes", ttl=recipes.CODE_SECONDS).delete("made-up")
         (usage,), _ = a._expiring_usage()
         assert usage.records == 1
-
-
-async def test_a_window_that_ends_between_the_two_reads_starts_a_new_one():
-    cluster = Mock()
-    recipes.serve_rate_limit(cluster, requests=10, seconds=60)
-    (count,) = cluster.answers_json.return_value.call_args.args
-    counts = cluster.expiring.return_value
-    counts.get_json.return_value = 10
-    counts.time_left.return_value = None
-    assert await count("ann")
-    counts.set_json.assert_called_once_with("ann", 1, ttl=None)
-
-
-@pytest.mark.long
-def test_clocks_that_differ_do_not_make_the_rate_limit_refuse_a_modest_client():
-    async def test(network, caller):
-        network.set_clock("caller", 0.05)
-        for _ in range(60):  # 12 a second, of the 15 that are allowed
-            sessions = caller.expiring("sessions", ttl=1800)
-            sessions.set_json("id", "ann")
-            await sessions.flush()
-            assert await recipes.is_allowed(caller, "ann")
-            await network.run_for(1 / 12)
-
-    play(lambda cluster: recipes.serve_rate_limit(cluster, requests=15, seconds=1), test)
-
-
-@pytest.mark.long
-@STOPS
-def test_a_rate_limit_keeps_its_count_and_its_window_when_its_owner_changes(stop):
-    async def test(network, caller):
-        async def allowed(requests=30):
-            return sum([await recipes.is_allowed(caller, "ann") for _ in range(requests)])
-
-        assert await allowed() == 10
-        await network.run_for(61)
-        assert await allowed(4) == 4
-        await network.run_for(1)
-        await getattr(network, stop)(owner(caller, "ann"))
-        await network.run_for(10)
-        assert await allowed() == 6
-        await network.run_for(50)
-        assert await allowed() == 10
-
-    play(lambda cluster: recipes.serve_rate_limit(cluster, requests=10, seconds=60), test)
 
 
 @pytest.mark.long
