@@ -51,11 +51,10 @@ import tempfile
 import time
 from collections import Counter, defaultdict
 from functools import partial
-from pathlib import Path
 from typing import NamedTuple
 
 from common import harness
-from common.contenders import GRPC_KINDS, Contender, compare, open_contenders
+from common.contenders import GRPC_KINDS, Contender, compare, open_contenders, parse_source
 from common.harness import spread
 
 SIZES = {
@@ -220,13 +219,6 @@ def idle(options):
 
 
 SHAPES = {shape.__name__: shape for shape in (rooms, everyone, sizes, calls, busy, idle)}
-
-
-def parse_source(text):
-    label, _, checkout = text.partition("=")
-    if not label or not checkout or not Path(checkout, "trio_gossip", "__init__.py").is_file():
-        raise argparse.ArgumentTypeError(f"{text!r} is not LABEL=CHECKOUT of trio-gossip")
-    return label, Path(checkout).resolve()
 
 
 def main():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import argparse
 import importlib.util
 import statistics
 import sys
@@ -74,6 +75,14 @@ class Contender:
                     _, _, rest = status.partition("\nvoluntary_ctxt_switches:")
                     counts[thread.name] = int(rest.split()[0])
         return counts
+
+
+def parse_source(text):
+    """Return the label and the checkout of a ``--source`` option."""
+    label, _, checkout = text.partition("=")
+    if not label or not checkout or not Path(checkout, "trio_gossip", "__init__.py").is_file():
+        raise argparse.ArgumentTypeError(f"{text!r} is not LABEL=CHECKOUT of trio-gossip")
+    return label, Path(checkout).resolve()
 
 
 @contextmanager

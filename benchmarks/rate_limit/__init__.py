@@ -1,0 +1,1 @@
+"""The worker of ``bench_rate_limit.py``."""
