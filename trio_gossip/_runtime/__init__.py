@@ -39,6 +39,7 @@ Features for programs
     * ``state/``: versioned state.
     * ``expiring/``: expiring maps.
     * ``replicas/``: replicas of a program's own state.
+    * ``confirm.py``: waits until the peers and the store have this member's writes.
     * ``store/``: the SQLite file that keeps records while no member runs.
 Shared by the features
     * ``iterator.py``: the base classes of async iterators.

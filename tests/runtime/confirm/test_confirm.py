@@ -92,6 +92,19 @@ async def test_concurrent_calls_share_one_round_trip(gossip_network, kind, monke
         assert len(requests) + len(marks) == 1
 
 
+async def test_the_stream_is_kept_for_the_next_call_but_not_for_long(gossip_network):
+    shared = Kind("shared")
+    async with gossip_network.clusters("a", "b") as (a, _):
+        await trio.sleep(5)
+        quiet = a.statistics().streams
+        for _ in range(3):
+            await shared.write(a, "k")
+            await trio.sleep(1)
+            assert a.statistics().streams == quiet + 1
+        await trio.sleep(a.config.stream_timeout / 2)
+        assert a.statistics().streams == quiet
+
+
 async def test_a_call_waits_for_a_slow_peer_and_a_cancelled_one_harms_no_other(
     gossip_network, kind
 ):

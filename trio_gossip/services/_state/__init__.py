@@ -1,7 +1,9 @@
 """Replicated key-value state: eventually consistent, and the last writer wins.
 
 ``docs/internals/state_replication.md`` has the rules. ``catch_up.py`` decides whether a member
-lacks the state, and ``lineage.py`` warns of old and foreign stores.
+lacks the state, and ``lineage.py`` warns of old and foreign stores. For ``confirm``,
+``journal.py`` lists the local writes, ``receipts.py`` asks the peers for them, and ``debtor.py``
+tracks what one peer has proved.
 
 ``tests/services/state/test_schedules.py`` breaks each rule on purpose. ``test_shared.py`` and
 ``test_stored.py`` beside it check shared keys in random histories, and
