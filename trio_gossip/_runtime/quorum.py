@@ -215,6 +215,11 @@ class Quorum(Feature):
             return f"{NO_QUORUM} yet: it is the referee, and gives other hosts time to reach it"
         return NO_QUORUM
 
+    def has_active_majority(self) -> bool:
+        """Return whether most hosts have a member that is active at this instant."""
+        self._sync_peers()
+        return self._lease.has_active_majority
+
     @property
     def is_outvoted(self) -> bool:
         """Return whether most hosts are silent, so that the lease may not return for long."""

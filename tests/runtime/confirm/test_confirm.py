@@ -376,6 +376,20 @@ async def test_after_a_leave_only_unconfirmed_writes_raise(gossip_network, kind)
 # -- quorum -------------------------------------------------------------------------------
 
 
+async def test_a_writer_confirms_nothing_on_the_lease_of_a_majority_that_has_left(
+    gossip_network, kind
+):
+    async with gossip_network.clusters(*HOSTS, quorum=HOSTS) as (a, b, c):
+        await kind.write(a, "first")
+        await c.leave()
+        await kind.write(a, "with a majority")
+        await b.leave()
+        assert a.is_ready, "the lease must still run"
+        with trio.fail_after(10):
+            missing = await kind.fail_to_write(a, "k", timeout=math.inf)
+        assert "quorum" in missing["a"]
+
+
 async def test_a_writer_that_has_lost_its_quorum_raises_before_the_timeout(gossip_network, kind):
     async with gossip_network.clusters(*HOSTS, quorum=HOSTS) as (a, _, _):
         await kind.write(a, "first")

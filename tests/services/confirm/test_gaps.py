@@ -53,6 +53,8 @@ def test_the_gravest_gap_decides_and_is_the_one_that_is_named():
         (Standing("joining", may_overlap=True), False, Reason.NOT_READY),
         (Standing("no quorum", is_outvoted=True), True, Reason.OUTVOTED),
         (Standing(may_overlap=True), True, Reason.NEW_QUORUM),
+        (Standing(lacks_majority=True), True, Reason.MINORITY),
+        (Standing(lacks_majority=True), False, None),
         (Standing(has_left=True), True, Reason.LEFT),
         (Standing(has_left=True), False, None),
     ],

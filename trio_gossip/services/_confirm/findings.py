@@ -21,12 +21,15 @@ class Standing(NamedTuple):
         is_outvoted: Whether most hosts of its quorum are silent.
         may_overlap: Whether a member that no live process knows may still serve, on a lease from
             processes that have ended. That is so after the majority has restarted.
+        lacks_majority: Whether at most half of the hosts of its quorum have a live member. The
+            others could then restart as a majority, and serve without the writes.
         has_left: Whether it has announced its leave, so that peers refuse its requests.
     """
 
     doubt: str = ""
     is_outvoted: bool = False
     may_overlap: bool = False
+    lacks_majority: bool = False
     has_left: bool = False
 
 
@@ -36,6 +39,8 @@ def own_reason(standing: Standing, *, has_writes: bool) -> Reason | None:
         return Reason.LEFT
     if standing.doubt:
         return Reason.OUTVOTED if standing.is_outvoted else Reason.NOT_READY
+    if standing.lacks_majority and has_writes:
+        return Reason.MINORITY
     if standing.may_overlap:
         return Reason.NEW_QUORUM
     return None

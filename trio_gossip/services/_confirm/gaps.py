@@ -39,6 +39,7 @@ class Reason(Enum):
     # Of this member.
     NOT_READY = auto()
     NEW_QUORUM = auto()
+    MINORITY = auto()
     OUTVOTED = auto()
     LEFT = auto()
     SAVING = auto()
@@ -62,6 +63,7 @@ _RULES: Final = {
     Reason.FULL: _Rule(Verdict.GIVE_UP, "has no room for expiring keys"),
     Reason.NOT_READY: _Rule(Verdict.WAIT, "is not ready"),
     Reason.NEW_QUORUM: _Rule(Verdict.ASK_AGAIN, "has only just got its quorum"),
+    Reason.MINORITY: _Rule(Verdict.WAIT, "lists live members on too few hosts of its quorum"),
     Reason.OUTVOTED: _Rule(Verdict.GIVE_UP, "is not ready"),
     Reason.LEFT: _Rule(Verdict.GIVE_UP, "has left"),
     Reason.SAVING: _Rule(Verdict.WAIT, "has not saved them"),

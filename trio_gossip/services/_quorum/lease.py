@@ -372,6 +372,13 @@ class Lease:
             silent |= dict.fromkeys(machine.entries, text)
         return silent
 
+    @property
+    def has_active_majority(self) -> bool:
+        """Return whether most hosts have an active member. A lease can outlast that."""
+        contacts = self._contacts.items()
+        staffed = sum(1 for machine, contact in contacts if machine.is_own or contact.peers)
+        return staffed > len(contacts) // 2
+
     def is_new(self, now: float) -> bool:
         """Return whether the hosts have not yet had the length of a lease to respond."""
         return now < self._started_at + self.seconds
