@@ -230,6 +230,24 @@ def test_of_many_records_only_those_are_sent_that_the_peer_lacks(lacking, sent):
     assert len(peer.shown()) == SENT_UNASKED_MAX + 1
 
 
+def test_a_horizon_is_no_receipt_for_a_later_write_to_its_key():
+    writer, peer = Writer("b"), Peer()
+    writer.write("k", scope=Scope.STATE)
+    writer.write("k", None, Scope.STATE)
+    writer.wall_ms += 2 * 3_600_000
+    peer.wall_ms = writer.wall_ms
+    peer.hear(writer.state.replica(Scope.STATE).slots.get(("me", "k")), Scope.STATE)
+    writer.state.handle_timeout()  # both have only the horizon now
+    for number in range(SENT_UNASKED_MAX):
+        writer.write(f"key-{number}", scope=Scope.STATE)
+    writer.write("k", scope=Scope.STATE)
+
+    writer.confirm()
+    writer.exchange_all(peer)
+    assert writer.gaps == {}
+    assert "k" in peer.shown(Scope.STATE)
+
+
 @pytest.mark.parametrize(
     ("checks", "kind", "gaps"),
     [(True, Peer, {"b": Reason.OTHER_ROSTER}), (False, Peer, {}), (True, OldPeer, {})],
