@@ -20,13 +20,7 @@ from trio_gossip._runtime.lookups import is_temporary, resolve
 from trio_gossip._runtime.readiness import NO_QUORUM, Hold
 from trio_gossip._util.logs import get_logger
 from trio_gossip.engine.outputs import Remark
-from trio_gossip.services._quorum.lease import (
-    LEASE_SHARE,
-    Lease,
-    LeasePhase,
-    ack_timeout,
-    shortest_silence,
-)
+from trio_gossip.services._quorum.lease import Lease, LeasePhase, ack_timeout, shortest_silence
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -52,8 +46,8 @@ class Quorum(Feature):
         catch_up: Keeps the member unready until it has the data of the given witnesses.
 
     Attributes:
-        old_leases_end_at: When all leases have ended that were granted before this process had its
-            first. If most hosts have just restarted, no live process knows their holders.
+        old_leases_end_at: When all leases have ended that were granted before this process got or
+            regained its own. If their grantors have just restarted, nobody may know their holders.
     """
 
     def __init__(
@@ -67,7 +61,6 @@ class Quorum(Feature):
         silence = shortest_silence(config)
         now = trio.current_time()
         self._lease = Lease(config.quorum, silence, self._is_own, rng, now, is_spare=self._is_spare)
-        self._lease_seconds = LEASE_SHARE * silence
         self.old_leases_end_at = math.inf
         self._ack_timeout = ack_timeout(config)
         self._is_own_by_host: dict[str, bool] = {}
@@ -109,8 +102,7 @@ class Quorum(Feature):
         if steps.witnesses is not None:
             # The other holds come first, or the member would be ready for a moment with old data.
             self._catch_up(steps.witnesses)
-        if self._lease.phase is LeasePhase.HELD and self.old_leases_end_at == math.inf:
-            self.old_leases_end_at = trio.current_time() + self._lease_seconds
+            self.old_leases_end_at = trio.current_time() + self._lease.seconds
         self._readiness.lease_ends_at = self._lease.ends_at
         self._readiness.set(Hold.QUORUM, self.describe_lapse() or None)
         self._log()

@@ -8,6 +8,7 @@ import trio
 
 from trio_gossip import MemberState, PeerUnreachableError, UnconfirmedError, open_member
 from trio_gossip._runtime import confirm
+from trio_gossip._runtime.store import table
 from trio_gossip.services._expiring.channels import Sender
 from trio_gossip.services._state.receipts import Receipts
 from trio_gossip_transports import Key, Keyring
@@ -44,6 +45,11 @@ class Kind:
 @pytest.fixture(params=["shared", "state", "expiring"])
 def kind(request):
     return Kind(request.param)
+
+
+async def serve_with_quorum(name):
+    async with open_member(name, join=HOSTS, quorum=HOSTS):
+        await trio.sleep_forever()
 
 
 def count_calls(monkeypatch, owner, name):
@@ -339,6 +345,18 @@ async def test_a_call_waits_out_a_locked_store_and_its_write_survives_a_crash(go
         assert kind.get(gossip_network.cluster_of("a"), "k") == b"v"
 
 
+async def test_after_a_lock_a_call_waits_for_all_transactions(gossip_network, monkeypatch):
+    monkeypatch.setattr(table, "BATCH_BYTES_MAX", 1)
+    async with gossip_network.cluster("a", store="keys.db") as a:
+        gossip_network.lock_store("a").end_after(3)
+        for number in range(5):
+            a.shared.set(f"key-{number}", b"v")
+        await a.confirm()
+        await gossip_network.crash("a")
+        await gossip_network.restart("a")
+        assert len(gossip_network.cluster_of("a").shared.items()) == 5
+
+
 # -- leaving ------------------------------------------------------------------------------
 
 
@@ -371,6 +389,15 @@ async def test_after_a_leave_only_unconfirmed_writes_raise(gossip_network, kind)
         await a.leave()
         with pytest.raises(UnconfirmedError, match="a has left"), trio.fail_after(1):
             await a.confirm()
+
+
+async def test_a_member_confirms_again_after_it_has_rejoined(gossip_network, kind):
+    async with gossip_network.clusters("a", "b") as (a, b):
+        await kind.write(a, "first")
+        await a.leave()
+        await a.join(["b"])
+        await kind.write(a, "k")
+        assert kind.get(b, "k") == b"v"
 
 
 # -- quorum -------------------------------------------------------------------------------
@@ -409,11 +436,7 @@ async def test_a_member_that_is_left_out_has_stopped_serving(gossip_network, kin
 async def test_a_restarted_majority_outwaits_the_lease_of_a_member_that_it_does_not_know(
     gossip_network, kind
 ):
-    async def serve(name):
-        async with open_member(name, join=HOSTS, quorum=HOSTS):
-            await trio.sleep_forever()
-
-    async with gossip_network.programs(serve, *HOSTS) as (_, _, c):
+    async with gossip_network.programs(serve_with_quorum, *HOSTS) as (_, _, c):
         await trio.sleep(10)
         with gossip_network.isolate("c"):
             for name in "ab":
@@ -422,6 +445,22 @@ async def test_a_restarted_majority_outwaits_the_lease_of_a_member_that_it_does_
                 for name in "ab":
                     nursery.start_soon(gossip_network.restart, name)
             await kind.write(gossip_network.cluster_of("a"), "k")
+            assert not c.is_ready
+
+
+async def test_a_writer_that_regains_its_quorum_outwaits_the_leases_of_the_other_side(
+    gossip_network, kind
+):
+    async with gossip_network.programs(serve_with_quorum, *HOSTS) as (a, _, c):
+        await kind.write(a, "first")
+        with gossip_network.isolate("a"):
+            await trio.sleep(60)
+        with gossip_network.isolate("c"):
+            await gossip_network.crash("b")
+            await gossip_network.restart("b")
+            await a.wait_ready()
+            assert c.is_ready
+            await kind.write(a, "k")
             assert not c.is_ready
 
 
