@@ -73,6 +73,7 @@ def long_broadcasts_are_truncated(patch):
 def oversized_message_is_queued(patch):
     """Accept a message that exceeds the packet limit, so that it stays queued forever."""
     patch.returns(Outbox, "fits", True)
+    patch.returns(Messaging, "_fits", True)
 
 
 # -- lazy push: large broadcasts, announced by gossip and fetched by stream ------------------------

@@ -8,6 +8,7 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 from trio_gossip._util.exports import exported_from
+from trio_gossip._util.quoting import quoted
 
 PORT_DEFAULT = 7946
 """The default port, which is also that of memberlist and Serf."""
@@ -69,22 +70,22 @@ def parse_address(text: str, *, default_port: int = PORT_DEFAULT) -> Address:
         TypeError: ``text`` is not a string.
     """
     if not isinstance(text, str):  # pyright: ignore[reportUnnecessaryIsInstance] - untyped code
-        raise TypeError(f"an address must be a string like 'HOST:PORT', not {text!r}")
+        raise TypeError(f"an address must be a string like 'HOST:PORT', not {quoted(text)}")
     host, port_text = _split(text)
     if not host:
-        raise ValueError(f"{text!r} has no host; write HOST:PORT")
+        raise ValueError(f"{quoted(text)} has no host; write HOST:PORT")
     if any(character.isspace() or not character.isprintable() for character in host):
-        raise ValueError(f"{text!r} has a blank or unprintable character in the host")
+        raise ValueError(f"{quoted(text)} has a blank or unprintable character in the host")
     if len(host.encode("utf-8")) > HOST_BYTES_MAX:
         raise ValueError(f"the host in {text[:40]!r}... is longer than {HOST_BYTES_MAX} bytes")
     if host.isdecimal():  # probably a port, but a resolver would read it as an IPv4 address
-        raise ValueError(f"{text!r} has a number for a host; write HOST:PORT")
+        raise ValueError(f"{quoted(text)} has a number for a host; write HOST:PORT")
     if port_text is None:
         port = default_port
     # int() alone would accept signs, blanks, underscores and the digits of other scripts. Leading
     # zeros do not count towards the five digits.
     elif not re.fullmatch(r"0*[0-9]{1,5}", port_text) or int(port_text) > 65535:
-        raise ValueError(f"{text!r} has no valid port; it is a number from 0 to 65535")
+        raise ValueError(f"{quoted(text)} has no valid port; it is a number from 0 to 65535")
     else:
         port = int(port_text)
     return Address(canonical_host(host), port)
@@ -111,12 +112,14 @@ def _split(text: str) -> tuple[str, str | None]:
         host, bracket, rest = text[1:].partition("]")
         has_bad_suffix = rest != "" and not rest.startswith(":")
         if not bracket or has_bad_suffix or not is_ip(host):
-            raise ValueError(f"{text!r} is not an address; write an IPv6 address as [HOST]:PORT")
+            raise ValueError(
+                f"{quoted(text)} is not an address; write an IPv6 address as [HOST]:PORT"
+            )
         return host, rest[1:] if rest else None
     if text.count(":") > 1:
         # Without brackets, a port could not be told from the last group of an IPv6 address.
         if not is_ip(text):
-            raise ValueError(f"{text!r} is not an address; write HOST:PORT or [IPV6]:PORT")
+            raise ValueError(f"{quoted(text)} is not an address; write HOST:PORT or [IPV6]:PORT")
         return text, None
     host, colon, port = text.partition(":")
     return host, port if colon else None

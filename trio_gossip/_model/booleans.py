@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from trio_gossip._model.errors import ConfigError
+from trio_gossip._util.quoting import quoted
 
 _WORDS: Final = {
     **dict.fromkeys(("true", "t", "yes", "y", "on", "1"), True),
@@ -28,5 +29,5 @@ def as_boolean(name: str, value: object) -> bool:
     if not isinstance(value, str):
         raise ConfigError(f"{name} must be True or False, not a {type(value).__name__}")
     if (meaning := meaning_of(value)) is None:
-        raise ConfigError(f"{name} ({value!r}) must be True or False")
+        raise ConfigError(f"{name} ({quoted(value)}) must be True or False")
     return meaning

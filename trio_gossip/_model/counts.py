@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._util.quoting import quoted
 
 
 def check_count(name: str, value: float, *, advice: str = "convert text with int()") -> None:
@@ -15,6 +16,6 @@ def check_count(name: str, value: float, *, advice: str = "convert text with int
     try:
         is_enough = value >= 1  # no isinstance, because programs pass any kind of number
     except TypeError:
-        raise TypeError(f"{name} must be a number, not {value!r}; {advice}") from None
+        raise TypeError(f"{name} must be a number, not {quoted(value)}; {advice}") from None
     if not is_enough:
         raise LocalProtocolError(f"{name}={value} must be at least 1")

@@ -13,6 +13,7 @@ from trio_gossip._model.addresses import (
     split_seeds,
 )
 from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._util.quoting import quoted
 
 NEXT_PORTS: Final = range(17946, 18458)
 """Ports for the processes of a host that find 7946 in use. Each takes the first free one."""
@@ -79,23 +80,23 @@ def parse_seed(seed: str) -> Seed:
     except ValueError as error:
         raise LocalProtocolError(str(error)) from None
     if not address.port or address.is_wildcard:
-        raise LocalProtocolError(f"{seed!r} is not an address that can be dialled")
+        raise LocalProtocolError(f"{quoted(seed)} is not an address that can be dialled")
     # A link-local address does not say on which link it is.
     if address.host.lower().startswith("fe80:") and "%" not in address.host:
-        raise LocalProtocolError(f"{seed!r} needs an interface, such as {address.host}%eth0")
+        raise LocalProtocolError(f"{quoted(seed)} needs an interface, such as {address.host}%eth0")
     # A resolver would take a mistyped address, such as 10.0.1, for a short form of another one.
     if _NUMBERS.fullmatch(address.host) and not is_ip(address.host):
-        raise LocalProtocolError(f"{seed!r} is not a valid IP address or host name")
+        raise LocalProtocolError(f"{quoted(seed)} is not a valid IP address or host name")
     # The resolver encodes a name in this way, which fails for an empty or overlong label. A host
     # with a colon is an IPv6 address.
     if ":" not in address.host:
         try:
             address.host.encode("idna")
         except UnicodeError as error:
-            raise LocalProtocolError(f"{seed!r} is not a valid host name: {error}") from None
+            raise LocalProtocolError(f"{quoted(seed)} is not a valid host name: {error}") from None
     has_port = parse_address(text, default_port=0).port != 0
     is_service = prefix is not None and prefix[1].lower() != "dns"
     # SRV records have a name, and supply the ports themselves.
     if is_service and (has_port or is_ip(address.host)):
-        raise LocalProtocolError(f"{seed!r} must be the name of SRV records, without a port")
+        raise LocalProtocolError(f"{quoted(seed)} must be the name of SRV records, without a port")
     return Seed(address, has_port or is_service, is_service)

@@ -12,6 +12,7 @@ from functools import lru_cache
 from typing import Final, cast
 
 from trio_gossip._util import messagepack
+from trio_gossip._util.quoting import quoted
 
 MARK: Final = "?"
 """The prefix of metadata that may be tags, as in ``?role=worker&zone=a``."""
@@ -46,7 +47,9 @@ def pack_tags(tags: Mapping[str, str], *, serf: bool = False) -> bytes:
     for name, value in sorted(tags.items()):
         for text in (name, value):
             if not isinstance(text, str):  # pyright: ignore[reportUnnecessaryIsInstance]
-                raise TypeError(f"tags must be strings, but {text!r} is {type(text).__name__}")
+                raise TypeError(
+                    f"tags must be strings, but {quoted(text)} is {type(text).__name__}"
+                )
         if not name:
             raise ValueError("a tag has an empty name")
         parts.append(f"{_escape(name)}={_escape(value)}")
@@ -106,7 +109,7 @@ def changed_tags(meta: bytes, changes: Mapping[str, str | None], *, serf: bool =
     try:
         tags.update(changes)
     except ValueError:
-        text = f"changes must be a mapping such as {{'role': 'web'}}, not {changes!r}"
+        text = f"changes must be a mapping such as {{'role': 'web'}}, not {quoted(changes)}"
         raise ValueError(text) from None
     left = {name: value for name, value in tags.items() if value is not None}
     return pack_tags(left, serf=serf)
@@ -142,7 +145,7 @@ def filter_warning(wanted: Mapping[str, object] | str | None) -> str | None:
         if value is not None and not isinstance(value, str):
             # The text leaves the value out, so that a loop over many shards warns only once.
             return (
-                f"the filter for the tag {name!r} matches no member, because tags are text:"
+                f"the filter for the tag {quoted(name)} matches no member, because tags are text:"
                 f" pass one str as its value, not {type(value).__name__}"
             )
     return None

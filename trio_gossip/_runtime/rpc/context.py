@@ -6,6 +6,7 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._util.quoting import quoted
 from trio_gossip.codec import DecodeError
 from trio_gossip.codec._native import fields
 
@@ -57,7 +58,7 @@ def check_name(name: str) -> None:
     try:
         fields.name(name)
     except DecodeError:
-        text = f"{name!r} is not a valid handler name: use 1 to 255 bytes of printable text"
+        text = f"{quoted(name)} is not a valid handler name: use 1 to 255 bytes of printable text"
         raise LocalProtocolError(text) from None
 
 

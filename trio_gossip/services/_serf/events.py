@@ -49,6 +49,11 @@ class Events:
         """
         name = command.name
         payload = command.payload
+        if len(payload) > EVENT_BYTES_MAX:  # encoding a huge payload would stall the member
+            raise LocalProtocolError(
+                f"a payload of {len(payload)} bytes is over the limit of {EVENT_BYTES_MAX} bytes"
+                " for an event"
+            )
         event = UserEvent(self._clock.time, name, payload, coalesces=command.key is not None)
         data = write_event(event)
         if len(data) > EVENT_BYTES_MAX:
