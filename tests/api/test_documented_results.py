@@ -116,15 +116,6 @@ def test_the_time_left_is_that_of_the_last_write_and_at_most_that_of_the_map(mon
     run_alone("trio", main)
 
 
-def test_a_step_beyond_its_field_only_warns_in_run_cron(caplog):
-    async def main(a):
-        with trio.move_on_after(0.1):
-            await a.run_cron("job", "*/90 * * * *", forever)
-        assert "the job 'job' may run too often" in caplog.text
-
-    run_alone("trio", main)
-
-
 @pytest.mark.parametrize("remember", [True, False])
 async def test_a_seed_that_has_responded_is_kept_for_retries_unless_remember_is_false(
     world, remember

@@ -11,15 +11,12 @@ from trio_gossip._model.booleans import as_boolean
 from trio_gossip._model.counts import check_count
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._runtime.jobs.cron import Cron
-from trio_gossip._util.logs import get_logger
 from trio_gossip.services._jobs.job import JobSpec
 from trio_gossip.services._jobs.schedule import PERIOD_MAX, PERIOD_MIN, Every
 
 if TYPE_CHECKING:
     from trio_gossip.services._jobs.job import Tag
     from trio_gossip.services._jobs.schedule import Schedule
-
-logger = get_logger("trio_gossip.jobs")
 
 _SECONDS_MAX: Final = 1e12
 """Maximum seconds of a job's ``timeout`` and ``catch_up``. A longer time is reduced to it."""
@@ -86,14 +83,7 @@ class SpecMaker:
         catch_up: float | None,
     ) -> JobSpec:
         """Return the spec of a job with a cron expression."""
-        schedule = Cron(expression, zone)
-        if schedule.doubt:
-            # A step such as "*/90" cannot mean what it says. ``add_cron`` rejects it, while
-            # ``run_cron`` only warns, as the manual promises.
-            if self._spec.is_added:
-                raise LocalProtocolError(schedule.doubt)
-            logger.warning("the job %r may run too often: %s", self._spec.key, schedule.doubt)
-        return self._periodic(schedule, timeout, again, catch_up)
+        return self._periodic(Cron(expression, zone), timeout, again, catch_up)
 
     def _periodic(
         self, schedule: Schedule, timeout: float | None, again: bool, catch_up: float | None

@@ -188,13 +188,41 @@ def test_a_refusal_names_the_cause(expression, cause):
         Cron(expression, BERLIN)
 
 
-@pytest.mark.parametrize("expression", ["*/90 * * * *", "0 */48 * * *", "*/61 * * * * *"])
-async def test_a_step_beyond_its_field_is_refused_or_warned_of(three, caplog, expression):
-    with pytest.raises(LocalProtocolError, match=r"the step \d+ exceeds"):
-        three[0].add_cron("job", expression, trio.sleep, 0)
-    with trio.move_on_after(1):
-        await three[0].run_cron("job", expression, trio.sleep, 0)
-    assert "the job 'job' may run too often" in caplog.text
+@pytest.mark.parametrize(
+    ("expression", "cause"),
+    [
+        *[(text, "exceeds") for text in ("*/90 * * * *", "0 */48 * * *", "*/61 * * * * *")],
+        # These resemble Debian's idiom, but the step would add the 1st, or is in another place.
+        *[(f"0 9 {days} * MON", "exceeds") for days in ("*/100", "*/100,8-14", "*/100,15-21")],
+        *[("0 9 */100,1-31/40 * MON", "the step 40"), ("*/90,1 * * * *", "the step 90")],
+        *[(text, "MON#1") for text in ("0 0 9 1-7 * MON", "0 0 9 13 * FRI *", "0 0 9 L * 1-5")],
+        ("cron(0 9 1-7 * MON *)", "MON#1"),
+        *[(text, "list the days") for text in ("0 0 9 * * */2", "0 0 9 1-7 * */7")],
+    ],
+)
+async def test_an_expression_that_could_run_at_other_times_than_meant_is_refused(
+    gossip_network, expression, cause
+):
+    async with gossip_network.cluster("a") as a:
+        with pytest.raises(LocalProtocolError, match=cause):
+            a.add_cron("job", expression, trio.sleep, 0)
+        with trio.fail_after(1), pytest.raises(LocalProtocolError, match=cause):
+            await a.run_cron("job", expression, trio.sleep, 0)
+        assert a.jobs() == []
+
+
+@pytest.mark.parametrize(
+    ("expression", "days"),
+    [
+        *[("0 9 */100,1-7 * MON", [4]), ("0 9 */32,01-07 * 1", [4]), ("0 9 1-7 * */7", [3])],
+        *[("0 9 2,15 * FRI", [1, 2, 8, 15, 22, 29]), ("0 0 9 */2 * MON", [11, 25])],
+        *[("0 0 9 * * MON#1", [4]), ("0 0 9 2,15 * ?", [2, 15]), ("0 0 9 2 * */1", [2])],
+    ],
+)
+def test_the_two_day_fields_combine_as_in_debians_cron(expression, days):
+    found = times(Cron(expression, "UTC"), microseconds(2030, 3, 1), len(days) + 1)
+    dates = [datetime.fromtimestamp(time / 1e6, UTC) for time in found]
+    assert [date.day for date in dates if date.month == 3] == days
 
 
 def test_a_schedule_is_described_from_its_text():

@@ -19,6 +19,7 @@ from cronsim import CronSim, CronSimError
 
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._runtime.jobs.expressions import oversized_step, translate
+from trio_gossip._util.quoting import quoted
 from trio_gossip.services._jobs.record import TIME_MAX
 from trio_gossip.services._jobs.schedule import Schedule
 
@@ -33,12 +34,10 @@ _STEP: Final = re.compile(r"(?:\*|0|0-59)/([1-9][0-9]?)")
 class Cron(Schedule):
     """The times that match a cron expression.
 
-    Attributes:
-        doubt: A sentence on a step that cannot mean what it says, or None.
-
     Raises:
         TypeError: An argument has the wrong type.
-        LocalProtocolError: The expression is invalid or never matches, or the zone is unknown.
+        LocalProtocolError: The expression is invalid, is ambiguous or never matches, or the zone
+            is unknown.
     """
 
     def __init__(self, expression: object, zone: object) -> None:
@@ -53,24 +52,25 @@ class Cron(Schedule):
             cause = str(error).lower() if isinstance(error, CronSimError) else error
             hint = "; of six fields, the first is the second" if len(fields) == 6 else ""
             raise LocalProtocolError(
-                f"{expression!r} is not a cron expression ({cause}{hint}); give the minute,"
+                f"{quoted(expression)} is not a cron expression ({cause}{hint}); give the minute,"
                 ' hour, day of the month, month and day of the week, as in "0 3 * * MON"'
             ) from None
+        if fault := oversized_step(fields):
+            raise LocalProtocolError(f"in {quoted(expression)}, {fault}")
         self._zone = _find_zone(zone)
         if own_zone is not None:
             if str(self._zone) not in ("UTC", own_zone):  # UTC is the default, so it is no conflict
-                raise LocalProtocolError(f"{expression!r} names another time zone than tz={zone!s}")
+                text = f"{quoted(expression)} names another time zone than tz={zone!s}"
+                raise LocalProtocolError(text)
             self._zone = _find_zone(own_zone)
         super().__init__(ascii(f"{' '.join(fields)} {self._zone}"))
-        step = oversized_step(fields)
-        self.doubt = None if step is None else f"in {expression!r}, {step}"
         self._last = (TIME_MAX, TIME_MAX)
         """The time that was last asked for, and the first matching minute after it."""
         # cronsim applies Debian's rules only to five fields, so the seconds are evaluated apart.
         self._minutes = " ".join(fields[-5:])
         self._seconds = _seconds_of(fields[0]) if len(fields) == 6 else (0,)
         if self.after(_SOME_TIME) == TIME_MAX:
-            raise LocalProtocolError(f"no date matches the cron expression {expression!r}")
+            raise LocalProtocolError(f"no date matches the cron expression {quoted(expression)}")
 
     def after(self, time: int) -> int:
         """See :class:`Schedule`."""
@@ -122,7 +122,8 @@ def _find_zone(zone: object) -> tzinfo:
         return ZoneInfo(zone)
     except (ZoneInfoNotFoundError, ValueError, OSError, ImportError):
         raise LocalProtocolError(
-            f'unknown time zone {zone!r}; give a name such as "Europe/Berlin", in that letter case'
+            f'unknown time zone {quoted(zone)}; give a name such as "Europe/Berlin",'
+            " in that letter case"
         ) from None
 
 
