@@ -1,8 +1,11 @@
-"""The manual's recipe lets a cluster keep its store under another name."""
+"""The manual's steps restore a backup, and let a cluster keep its store under another name."""
 
 import re
+import shutil
+import sqlite3
 import subprocess
 import sys
+from contextlib import closing
 
 import pytest
 
@@ -87,3 +90,31 @@ async def test_a_backup_starts_a_copy_beside_its_running_original(tmp_path):
 def test_the_recipe_fails_for_a_wrong_path_and_creates_no_file(tmp_path):
     assert "unable to open database file" in run_recipe(tmp_path).stderr
     assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize("journal_mode", ["DELETE", "WAL"])
+async def test_the_steps_of_a_restore_undo_later_writes_after_a_crash(tmp_path, journal_mode):
+    running = tmp_path / "running"
+    crashed = tmp_path / "crashed"
+    running.mkdir()
+    async with member(running, "shop") as cluster:
+        await fill(cluster)
+    with closing(sqlite3.connect(running / "gossip.db")) as tool:
+        # While a tool has the file open, SQLite keeps the write-ahead log beside it.
+        tool.execute(f"PRAGMA journal_mode = {journal_mode}").fetchall()
+        tool.execute("SELECT count(*) FROM sqlite_master").fetchall()
+        async with member(running, "shop") as cluster:
+            await cluster.backup(tmp_path / "backup.db")
+            cluster.shared.set_json("beta", False)
+        crashed.mkdir()
+        for name in ("gossip.db", "gossip.db-wal"):  # Windows locks the others against reading
+            if (running / name).exists():
+                shutil.copy(running / name, crashed)
+    assert (crashed / "gossip.db-wal").exists() == (journal_mode == "WAL")
+
+    (steps,) = [part for part in PAGE.split("\n\n") if part.startswith("To restore")]
+    for name in re.findall(r"`(gossip\.db-\w+)`", steps):
+        (crashed / name).unlink(missing_ok=True)
+    shutil.copy(tmp_path / "backup.db", crashed / "gossip.db")
+    async with member(crashed, "shop") as cluster:
+        await assert_filled(cluster)
