@@ -3,6 +3,7 @@
 import pytest
 
 from trio_gossip import LoopLag
+from trio_gossip._api.status import read_status
 from trio_gossip.web._reports import status_record
 
 
@@ -13,7 +14,7 @@ def no_loop_lag(monkeypatch):
 
 
 def kinds(member):
-    return [trouble["kind"] for trouble in status_record(member)["troubles"]]
+    return [trouble["kind"] for trouble in status_record(read_status(member))["troubles"]]
 
 
 @pytest.mark.long

@@ -5,8 +5,9 @@ from contextlib import asynccontextmanager
 import pytest
 
 from trio_gossip import Address, Config, Reached, open_cluster
+from trio_gossip._api.status import read_status, unready_cause
 from trio_gossip.testing import GossipNetwork
-from trio_gossip.web._reports import status_record, unready_cause
+from trio_gossip.web._reports import status_record
 
 pytestmark = pytest.mark.long
 
@@ -14,7 +15,10 @@ PUBLIC = Address("192.0.2.1", 7946)
 
 
 def is_hard_to_reach(member):
-    return any(trouble["kind"] == "hard to reach" for trouble in status_record(member)["troubles"])
+    return any(
+        trouble["kind"] == "hard to reach"
+        for trouble in status_record(read_status(member))["troubles"]
+    )
 
 
 async def hard_to_reach_during(network, seconds, members):

@@ -4,41 +4,36 @@ from types import SimpleNamespace
 
 import pytest
 
-from trio_gossip import MemberState
 from trio_gossip._api.expiring import MAPS_MAX, MapUsage
+from trio_gossip._api.status import describe_traffic, read_status, unready_cause
 from trio_gossip.services._rpc.tally import BACKGROUND_PREFIX
 from trio_gossip.services._topics.outages import FailingTopic
-from trio_gossip.web._reports import TOPICS_LISTED, data_record, status_record, unready_cause
+from trio_gossip.web._reports import TOPICS_LISTED, data_record, status_record
 
 PLAIN = SimpleNamespace()
 TLS = SimpleNamespace(certificate_ends=0.0, inner=PLAIN)
 
 
-def status_of(*, keyring=None, layers=PLAIN, is_protected=False, troubles=None, hold=None):
-    transport = SimpleNamespace(
-        keyring=keyring, is_protected=is_protected, statistics=lambda: layers
-    )
-    member = SimpleNamespace(
-        local=SimpleNamespace(state=MemberState.ALIVE),
-        is_isolated=False,
-        _driver=SimpleNamespace(transport=transport, readiness=SimpleNamespace(cause=hold)),
-        _troubles=lambda: troubles or {},
-    )
-    return status_record(member)
+def traffic_of(*, keys=0, layers=PLAIN, is_protected):
+    statistics = SimpleNamespace(keys=keys, transport=layers)
+    return describe_traffic(statistics, is_protected=is_protected)
+
+
+def status_of(*, troubles=None, hold=None):
+    status = SimpleNamespace(unready_cause=hold, traffic="encrypted", troubles=troubles or {})
+    return status_record(status)
 
 
 def data_of(*, maps=(), subscribers=None, failing=()):
-    counters = {"topic_gap": 7}
-    member = SimpleNamespace(
-        _driver=SimpleNamespace(
-            topics=SimpleNamespace(subscriber_counts=lambda: subscribers or {})
-        ),
-        _expiring_usage=lambda: (list(maps), 0.25),
-        _shared_fullness=lambda: 0.5,
-        _failing_topics=lambda: [FailingTopic(topic, "invalid", "b") for topic in failing],
-        statistics=lambda: SimpleNamespace(engine=SimpleNamespace(counters=counters)),
+    status = SimpleNamespace(
+        subscribers=subscribers or {},
+        maps=maps,
+        maps_fullness=0.25,
+        shared_fullness=0.5,
+        failing_topics=[FailingTopic(topic, "invalid", "b") for topic in failing],
+        statistics=SimpleNamespace(engine=SimpleNamespace(counters={"topic_gap": 7})),
     )
-    return data_record(member)
+    return data_record(status)
 
 
 @pytest.mark.parametrize(
@@ -46,15 +41,15 @@ def data_of(*, maps=(), subscribers=None, failing=()):
     [
         ({}, "private transport", "not encrypted"),
         ({"layers": SimpleNamespace(inner=PLAIN)}, "private transport", "not encrypted"),
-        ({"keyring": object()}, "encrypted", "partly encrypted"),
+        ({"keys": 1}, "encrypted", "partly encrypted"),
         ({"layers": TLS}, "encrypted", "partly encrypted"),
         ({"layers": SimpleNamespace(inner=TLS)}, "encrypted", "partly encrypted"),
     ],
     ids=["plain", "wrapped", "keys", "TLS", "wrapped TLS"],
 )
 def test_traffic_is_called_encrypted_only_if_all_of_it_is(encryption, if_protected, otherwise):
-    assert status_of(is_protected=True, **encryption)["traffic"] == if_protected
-    assert status_of(is_protected=False, **encryption)["traffic"] == otherwise
+    assert traffic_of(is_protected=True, **encryption) == if_protected
+    assert traffic_of(is_protected=False, **encryption) == otherwise
 
 
 def test_the_status_has_the_cause_of_a_hold_and_only_the_present_troubles():
@@ -114,9 +109,9 @@ async def test_a_member_reports_its_topics_before_and_after_its_first_subscripti
     world, monkeypatch
 ):
     a = await world.start("a")
-    assert data_record(a)["topics"] == []
+    assert data_record(read_status(a))["topics"] == []
     with a.subscribe("news"):
-        assert data_record(a)["topics"] == [{"name": "news", "subscribers": 1}]
+        assert data_record(read_status(a))["topics"] == [{"name": "news", "subscribers": 1}]
         failing = [FailingTopic("news", "unreachable", "b")]
         monkeypatch.setattr(type(a._driver.topics.hub), "failing_topics", lambda _: failing)
-        assert data_record(a)["failing_topics"] == 1
+        assert data_record(read_status(a))["failing_topics"] == 1

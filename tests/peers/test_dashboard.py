@@ -8,6 +8,7 @@ import pytest
 
 from tests.peers.promtool import check_rules, expect, needs_prometheus, panel, panel_query, scrape
 from trio_gossip import Config, open_cluster
+from trio_gossip._api.status import read_status
 from trio_gossip._runtime.loop_lag import LoopLag
 from trio_gossip.metrics import PREFIX, ClusterCollector
 from trio_gossip.web._reports import status_record
@@ -209,7 +210,7 @@ def check_encryption(folder, series, text):
 async def check_encryption_of(transport, folder, text):
     """Check that the panel and the live page both have this text for a member on a transport."""
     async with open_cluster(Config.local(name="a"), transport) as cluster:
-        assert status_record(cluster)["traffic"] == text
+        assert status_record(read_status(cluster))["traffic"] == text
         families = {family.name: family for family in ClusterCollector(cluster).collect()}
     series = {'keys{member="a"}': str(families[f"{PREFIX}keys"].samples[0].value)}
     for sample in families[f"{PREFIX}encryption"].samples:

@@ -7,6 +7,7 @@ from tests.api.typed.backends import get as result_of
 from tests.web.live_page import ask, browser
 from tests.web.test_work import MARKUP, get, open_page
 from trio_gossip import AnswerError, Call, Topic
+from trio_gossip._api.status import read_status
 from trio_gossip.metrics import TOPIC_SERIES_MAX
 from trio_gossip.web._app import Site
 from trio_gossip.web._reports import TOPICS_LISTED
@@ -57,13 +58,13 @@ async def test_a_member_that_has_left_reports_no_failing_topic_until_it_rejoins(
             await a.leave()
             await gossip_network.restart("b", join="c")
             await trio.sleep(60)
-            assert a._failing_topics() == []
+            assert read_status(a).failing_topics == []
 
             await a.join([c.local.address])
-            assert a._failing_topics() == []
+            assert read_status(a).failing_topics == []
             gossip_network.firewall(datagrams=True, target="b")
             await trio.sleep(120)
-            assert a._failing_topics() == [("news", "unreachable", "b")]
+            assert read_status(a).failing_topics == [("news", "unreachable", "b")]
 
 
 @pytest.mark.parametrize("names", ["ab", "abc"])
@@ -76,4 +77,4 @@ async def test_a_lost_publisher_makes_no_topic_fail(gossip_network, names, fault
                 await result_of(getattr(gossip_network, fault)(name))
             for _ in range(150):
                 await trio.sleep(2)
-                assert a._failing_topics() == []
+                assert read_status(a).failing_topics == []

@@ -2,7 +2,7 @@
 
 import pytest
 
-from trio_gossip.web._reports import unready_cause
+from trio_gossip._api.status import unready_cause
 
 
 @pytest.mark.parametrize(

@@ -214,7 +214,7 @@ async def test_cards_appear_with_their_content_and_report_their_problems(
         ]
 
         monkeypatch.setattr(type(a._driver.expiring), "fullness", 0.9)
-        monkeypatch.setattr(type(a), "_shared_fullness", lambda _: 1.0)
+        monkeypatch.setattr(type(a._driver.state.shared), "fullness", 1.0)
         a.add_every("report", 1, fail)
         await page.shows(f"Expiring maps are 90 % full: {MARKUP}", "#summary")
         await page.shows("Shared state is 100 % full", "#summary")

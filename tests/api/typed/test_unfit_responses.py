@@ -5,7 +5,7 @@ from contextlib import suppress
 import pytest
 
 from tests.api.typed.backends import TAG, collect, get, run, serve
-from trio_gossip import AnswerError, BlockingCluster, Call, StreamCall
+from trio_gossip import AnswerError, BlockingCluster, Call, Cluster, StreamCall
 from trio_gossip.services._rpc.figures import call_table
 from trio_gossip.services._rpc.tally import CallTally
 
@@ -24,6 +24,11 @@ async def read_all(member, block):
         return [reply async for reply in replies]
 
 
+def call_totals(member):
+    is_on_trio = type(member) is Cluster
+    return member._call_totals() if is_on_trio else member._read_full_status().calls
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(("response", "unfit"), [(FITS, 0), (UNFIT, 8)])
 def test_each_method_counts_an_unfit_response_beside_its_answer(run, response, unfit):
@@ -37,7 +42,7 @@ def test_each_method_counts_an_unfit_response_beside_its_answer(run, response, u
                 with suppress(AnswerError):
                     await get(getattr(a, f"ask{variant}{suffix}")(target, name, 1, **options))
             await read_all(a, getattr(a, f"ask_all{suffix}")(TAG, name, 1))
-        (totals,) = a._call_totals()
+        (totals,) = call_totals(a)
         assert (totals.unfit, totals.outcomes["answered"], totals.unanswered) == (unfit, 8, 0)
         assert a.statistics().engine.counters.get("ask_unfit", 0) == unfit
 
@@ -57,7 +62,7 @@ def test_a_stream_with_unfit_items_counts_once(run, item, unfit):
         for variant, target, options in TARGETS:
             with suppress(AnswerError):
                 await collect(a, f"stream{variant}", target, feed, 1, **options)
-        (totals,) = a._call_totals()
+        (totals,) = call_totals(a)
         assert totals.unfit == unfit
 
     run(scene)

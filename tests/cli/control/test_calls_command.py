@@ -62,7 +62,7 @@ def test_calls_that_asyncio_cancels_are_unanswered(member):
                 call.cancel()
                 await asyncio.wait([call])
             release.set()
-            return b._call_totals()[0].unanswered
+            return b._read_full_status().calls[0].unanswered
 
     def hang(_):
         started.release()

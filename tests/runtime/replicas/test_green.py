@@ -10,6 +10,7 @@ import trio
 from tests.api.scraping import troubles
 from tests.spans import record_spans
 from trio_gossip import GossipError, open_member
+from trio_gossip._api.status import read_status
 from trio_gossip.services._topics.outages import FailingTopic
 from trio_gossip.web._reports import data_record
 
@@ -97,13 +98,16 @@ async def test_the_page_lists_the_topic_of_a_replica_only_while_it_fails(
 ):
     async with gossip_network.clusters("a") as (a,):
         with a.subscribe(NAME, "news"):
-            record = data_record(a)
+            record = data_record(read_status(a))
             assert [topic["name"] for topic in record["topics"]] == ["news"]
             assert record["more_topics"] == 0
 
             failure = FailingTopic(NAME, "unreachable", "b")
-            monkeypatch.setattr(type(a), "_failing_topics", lambda _: [failure])
-            assert [topic["name"] for topic in data_record(a)["topics"]] == [NAME, "news"]
+            monkeypatch.setattr(type(a._driver.topics.hub), "failing_topics", lambda _: [failure])
+            assert [topic["name"] for topic in data_record(read_status(a))["topics"]] == [
+                NAME,
+                "news",
+            ]
 
 
 @pytest.mark.long
@@ -143,5 +147,5 @@ async def test_joins_and_a_rolling_restart_leave_the_cluster_green(gossip_networ
                 assert cluster._call_totals() == []
             for cluster in map(gossip_network.cluster_of, names):
                 assert not any(troubles(cluster).values())
-                assert data_record(cluster)["topics"] == []
+                assert data_record(read_status(cluster))["topics"] == []
             assert not spans.get_finished_spans()
