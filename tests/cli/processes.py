@@ -118,6 +118,12 @@ class Running:
         self.lines.append(line.decode())
         return self.lines[-1]
 
+    async def line_with(self, part: str) -> str:
+        """Return the next line that contains ``part``, skipping others."""
+        while part not in (line := await self.line()):
+            pass
+        return line
+
     async def event(self, name: str, key: str = "event", **fields: Any) -> dict[str, Any]:
         """Return the next JSON object with this name and these field values, skipping others."""
         while True:
@@ -202,3 +208,17 @@ async def agent(name: str, *options: str, **more: Any) -> AsyncIterator[tuple[Ru
     async with running(*base, *options, **more) as run:
         started = await run.event("started")
         yield run, started["address"]
+
+
+async def wait_for_monitors(control: Sequence[str], monitors: Sequence[Running]) -> None:
+    """Change a member's tags until each monitor prints that. Nothing else shows its start."""
+
+    async def change_tags() -> None:
+        for number in range(10**6):
+            await command("tags", f"n={number}", *control)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(change_tags)
+        for monitor in monitors:
+            await monitor.line_with("member_updated")
+        nursery.cancel_scope.cancel()

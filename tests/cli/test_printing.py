@@ -7,6 +7,7 @@ import typing
 
 import pytest
 
+from trio_gossip._model import in_parts
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.as_json import event_name, event_record
 from trio_gossip._model.errors import PeerUnreachableError
@@ -23,8 +24,9 @@ from trio_gossip._model.events import (
     NameConflict,
     Reason,
 )
+from trio_gossip._model.in_parts import json_pieces
 from trio_gossip._model.members import Member, MemberState
-from trio_gossip.cli.printing import started_record, to_text
+from trio_gossip.cli.printing import line_pieces, multiline_pieces, started_record
 
 ADDRESS = Address("127.0.0.1", 7001)
 OTHER = Address("::1", 7002)
@@ -65,11 +67,11 @@ NAMES = {
 
 def record(event: object) -> dict[str, typing.Any]:
     """Return an event's record after a JSON round trip, as another program would read it."""
-    return json.loads(json.dumps(event_record(event)))  # type: ignore[arg-type]  # any event
+    return json.loads("".join(json_pieces(event_record(event))))
 
 
 def line(found: dict[str, typing.Any]) -> str:
-    return to_text({"time": 1.5, **found})
+    return "".join(line_pieces({"time": 1.5, **found}))
 
 
 def test_every_event_class_has_the_snake_case_name_that_is_documented():
@@ -156,3 +158,20 @@ def test_the_text_line_describes_the_event_and_is_printable(event, part):
     assert found["event"] in line(found)
     assert part in line(found)
     assert line(found).isprintable()
+
+
+@pytest.mark.parametrize("slice_bytes", [1, 2, 3, 100])
+@pytest.mark.parametrize(
+    ("value", "shown"),
+    [
+        (b"", "> "),
+        (b"one\r\n", "> one"),
+        (b"a\r\n\nb\r\rc\n\n", "> a\n> \n> b\n> \n> c\n> "),
+        ("abü\tc\t\x1b\n\td".encode() + b"\xff", "> abü     c       \\x1b\n>         d\\xff"),
+    ],
+)
+def test_lines_and_tabs_do_not_depend_on_how_a_value_is_sliced(
+    monkeypatch, slice_bytes, value, shown
+):
+    monkeypatch.setattr(in_parts, "SLICE_BYTES", slice_bytes)
+    assert "".join(multiline_pieces(value, "> ")) == shown

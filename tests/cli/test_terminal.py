@@ -123,7 +123,8 @@ async def test_a_full_pipe_does_not_hold_up_other_tasks(pipe):
     assert done.is_set()
 
 
-async def test_a_reader_that_comes_back_gets_whole_lines_again(tmp_path):
+@pytest.mark.parametrize("count", [1, 40], ids=["one part", "several parts"])
+async def test_a_reader_that_comes_back_gets_whole_lines_again(tmp_path, count):
     """As after a full disk: the first failure is reported, and the partial line is completed."""
     os.mkfifo(tmp_path / "pipe")
     reader = os.open(tmp_path / "pipe", os.O_RDONLY | os.O_NONBLOCK)
@@ -131,10 +132,12 @@ async def test_a_reader_that_comes_back_gets_whole_lines_again(tmp_path):
     fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
     errors = []
     output = LineOutput(writer, errors.append)
-    long = "x" * (2 * PIPE_BYTES)
+    pieces = ["x" * (2 * PIPE_BYTES)] * count
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(output.write_line, long)
-        await trio.lowlevel.wait_readable(reader)  # half is written, and is lost with the reader
+        nursery.start_soon(output.write_pieces, pieces)
+        await trio.lowlevel.wait_readable(
+            reader
+        )  # the start is written, and is lost with the reader
         os.close(reader)
     assert output.failure is None
     assert [await output.write_line("nobody hears it") for _ in range(3)] == [False] * 3
@@ -147,6 +150,7 @@ async def test_a_reader_that_comes_back_gets_whole_lines_again(tmp_path):
         while not data.endswith(b"after\n"):
             data += await trio.to_thread.run_sync(os.read, reader, 65536)
     assert set(data.removesuffix(b"\nafter\n")) == {ord("x")}
+    assert data.count(b"x") >= len("".join(pieces)) - PIPE_BYTES
     assert output.failure is None
     os.close(reader)
     os.close(writer)

@@ -8,8 +8,9 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
-from tests.cli.processes import COMMAND, PATIENCE, ROOT, agent, command
+from tests.cli.processes import COMMAND, PATIENCE, ROOT, agent, command, running, wait_for_monitors
 from tests.compatibility.versions import importing_from, unpack
+from trio_gossip import open_member
 
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
 
@@ -80,6 +81,23 @@ async def test_commands_work_across_an_upgrade(older, tmp_path, socket_folder):
             items = (await decoded(run, plane, "list"))["items"]
             assert items == [{"key": "key", "owner": "a", "value": "1"}]
             assert await run(plane, "delete", "key") == (0, "")
+
+
+@pytest.mark.parametrize("older", ["member", "commands"])
+async def test_monitor_prints_a_long_message_across_an_upgrade(older, tmp_path, socket_folder):
+    old = unpack(tmp_path)
+    member_code, command_code = (old, ROOT) if older == "member" else (ROOT, old)
+    plain = () if older == "member" else ("--plain",)
+    control = ("--control", str(socket_folder / "a.sock"))
+    async with (
+        agent("a", *control, *plain, prefix=prefix_for(member_code)) as (_, at),
+        running("monitor", *control, prefix=prefix_for(command_code)) as monitor,
+        open_member("b", "127.0.0.1:0", join=[at], plain=True, leave_linger=0.0) as b,
+    ):
+        await wait_for_monitors(control, [monitor])
+        await b.send_reliable("a", b"\xff" * 30_000)
+        line = await monitor.line_with("message_received")
+        assert line.endswith("b (by stream): " + r"\xff" * 30_000)
 
 
 async def test_an_old_member_never_acts_on_fewer_tags_than_typed(tmp_path, socket_folder):

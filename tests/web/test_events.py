@@ -105,11 +105,6 @@ def test_a_large_payload_is_freed_when_its_message_is_discarded():
     assert remaining == references
 
 
-def test_a_payload_that_is_left_out_is_never_encoded(peak_bytes):
-    timed_record(MessageReceived("b", b"\xff" * HALF), 0.0, has_payloads=False)
-    assert peak_bytes() < 2 * HALF
-
-
 @pytest.mark.long
 @pytest.mark.parametrize("query", ["", "payloads=1", "payloads=0", "readable=1&payloads=0"])
 async def test_both_routes_give_the_size_and_leave_payloads_out_on_request(gossip_network, query):
@@ -138,9 +133,9 @@ async def test_both_routes_give_the_size_and_leave_payloads_out_on_request(gossi
 
 
 def test_a_payload_that_is_too_large_to_keep_is_still_streamed_whole():
-    text = "x" * (PAYLOAD_BYTES_KEPT + 1)
-    record = timed_record(MessageReceived("b", text.encode()), 0.0, has_payloads=True)
-    assert record["payload"] == text
+    payload = b"x" * (PAYLOAD_BYTES_KEPT + 1)
+    record = timed_record(MessageReceived("b", payload), 0.0, has_payloads=True)
+    assert record["payload"] == payload
 
 
 @pytest.mark.long

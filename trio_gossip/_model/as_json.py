@@ -21,7 +21,10 @@ from trio_gossip._model.members import Member
 from trio_gossip._model.tags import NO_SERF_TAGS, unpack_tags
 
 Record: TypeAlias = dict[str, Any]
-"""One JSON object. An event has the field ``event`` and its own fields; printing adds ``time``."""
+"""One JSON object. An event has the field ``event`` and its own fields; printing adds ``time``.
+
+A payload or value stays bytes, until ``in_parts.py`` writes the record.
+"""
 
 _CAPITAL: Final = re.compile(r"(?<!^)(?=[A-Z])")
 
@@ -37,7 +40,7 @@ def event_record(event: Event | JoinResult) -> Record:
     match event:
         case MessageReceived():
             record["sender"] = event.sender
-            record |= text_fields("payload", event.payload)
+            record["payload"] = event.payload
             record["delivery"] = event.delivery.value
             if event.name:
                 record["name"] = event.name

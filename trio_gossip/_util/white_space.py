@@ -59,11 +59,6 @@ def without_marks(data: bytes) -> bytes:
     return body
 
 
-def text_without_marks(text: str) -> str:
-    """Apply :func:`without_marks` to a value that has been decoded."""
-    return without_marks(text.encode()).decode()
-
-
 def abbreviate_value(data: bytes | None) -> str:
     """Return a short ``repr`` of a value. It shows both ends, of which marks would fill one."""
     return reprlib.repr(None if data is None else without_marks(data))

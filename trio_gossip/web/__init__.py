@@ -2,7 +2,8 @@
 
 ``_app.py`` has the routes, ``_reports.py`` the member's condition and data, ``_event_log.py`` the
 recent events, ``_event_stream.py`` the server-sent events, and ``_event_records.py`` the JSON of
-both. The page's script is split by card in ``static/``, and served as one file.
+both. ``_json_response.py`` sends values in parts. The page's script is split by card in
+``static/``, and served as one file.
 
 Processes that find their HTTP address in use keep a connection to the one that serves it
 (``_workers.py``), and ``_exposition.py`` merges their metrics for each scrape.

@@ -6,7 +6,7 @@ import attrs
 
 from trio_gossip._model.as_json import Record, event_record
 from trio_gossip._model.events import Event, MessageReceived
-from trio_gossip._util.white_space import text_without_marks
+from trio_gossip._util.white_space import without_marks
 
 
 @attrs.frozen
@@ -30,7 +30,6 @@ def drop_payload(message: MessageReceived) -> DroppedPayload:
 def timed_record(event: Event | DroppedPayload, unix_time: float, *, has_payloads: bool) -> Record:
     """Convert an event to a JSON object with its time, and with its size if it is a message."""
     if isinstance(event, MessageReceived) and not has_payloads:
-        # Drop it first, because a binary payload takes several times its size as text.
         event = drop_payload(event)
 
     record: Record = {"time": round(unix_time, 3)}
@@ -51,6 +50,6 @@ def readable_record(record: Record) -> Record:
     """Return an event's record without the marks of unset fields in its value or payload."""
     readable = dict(record)
     for name in ("value", "payload"):
-        if text := record.get(name):
-            readable[name] = text_without_marks(text)
+        if data := record.get(name):
+            readable[name] = without_marks(data)
     return readable

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import time
 from contextlib import suppress
 from functools import partial
@@ -11,13 +10,15 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from trio_gossip._api.cluster import observe_events
-from trio_gossip._model.as_json import Record, text_fields
+from trio_gossip._model.as_json import Record
 from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._model.in_parts import json_pieces
 from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip.web._event_records import readable_record, timed_record
+from trio_gossip.web._json_response import send_pieces
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
+    from collections.abc import AsyncIterator, Iterable, Iterator
 
     from starlette.types import Receive, Send
 
@@ -105,9 +106,7 @@ async def _collect_batch(
 
 
 def _change_record(plane: str, change: StateChange) -> Record:
-    item: Record = {"owner": change.owner, "key": change.key, "value": None}
-    if change.value is not None:
-        item |= text_fields("value", change.value)
+    item = {"owner": change.owner, "key": change.key, "value": change.value}
     return {"event": "state_changed", "plane": plane, **item}
 
 
@@ -116,7 +115,7 @@ async def _send_all(
 ) -> None:
     """Send each record as an event, and a comment whenever there is none for a while."""
     while True:
-        data = b": still here\n\n"
+        pieces: Iterable[str] = [": still here\n\n"]
         with trio.move_on_after(KEEPALIVE_SECONDS):
             try:
                 records = await waiting.receive()
@@ -125,5 +124,12 @@ async def _send_all(
                 return
             if is_readable:
                 records = [readable_record(record) for record in records]
-            data = "".join(f"data: {json.dumps(record)}\n\n" for record in records).encode()
-        await send({"type": "http.response.body", "body": data, "more_body": True})
+            pieces = _event_pieces(records)
+        await send_pieces(send, pieces)
+
+
+def _event_pieces(records: list[Record]) -> Iterator[str]:
+    for record in records:
+        yield "data: "
+        yield from json_pieces(record)
+        yield "\n\n"

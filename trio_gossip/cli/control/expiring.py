@@ -7,8 +7,6 @@ from collections.abc import Iterator
 import click
 
 from trio_gossip._control.wire import ControlWireError, Tree
-from trio_gossip._model.as_json import text_fields
-from trio_gossip._util.white_space import text_without_marks
 from trio_gossip.cli.control.choice import cluster_options
 from trio_gossip.cli.control.client import ControlResponse
 from trio_gossip.cli.control.notices import warn_if_unready
@@ -50,23 +48,23 @@ def _items(answer: ControlResponse) -> Tree:
             case [bytes(chunk)]:
                 chunks.append(chunk)
             case [str(owner), str(key), bytes(last_chunk), float(left)]:
-                fields = text_fields("value", b"".join([*chunks, last_chunk]))
+                value = b"".join([*chunks, last_chunk])
                 chunks.clear()
-                items.append({"key": key, "owner": owner, "seconds_left": left, **fields})
+                items.append({"key": key, "owner": owner, "seconds_left": left, "value": value})
             case _:
                 raise ControlWireError("invalid row of a key")
     return {"items": items}
 
 
 def _map_lines(result: Tree) -> Iterator[str]:
-    yield from _table(result["maps"], "map", "keys", "records", "bytes")
+    titles = ("map", "keys", "records", "bytes")
+    yield from table(titles, [[str(usage[title]) for title in titles] for usage in result["maps"]])
     yield f"{result['fullness']:.0%} of the limit for all maps is used"
 
 
 def _item_lines(result: Tree) -> Iterator[str]:
-    items = [item | {"value": text_without_marks(item["value"])} for item in result["items"]]
-    return _table(items, "key", "owner", "seconds_left", "value")
-
-
-def _table(records: list[Tree], *titles: str) -> Iterator[str]:
-    return table(titles, [[str(record[title]) for title in titles] for record in records])
+    rows = [
+        [item["key"], item["owner"], str(item["seconds_left"]), item["value"]]
+        for item in result["items"]
+    ]
+    return table(("key", "owner", "seconds_left", "value"), rows)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import shutil
 import sys
@@ -19,6 +18,7 @@ from trio_gossip._control.wire import (
     Tree,
     tree_from,
 )
+from trio_gossip._model.in_parts import gather, json_pieces
 from trio_gossip._runtime.wildcards import NameKind, wildcard_warning
 from trio_gossip._util.text import BadInputError, visible
 from trio_gossip.cli.control.client import (
@@ -27,6 +27,7 @@ from trio_gossip.cli.control.client import (
     iter_rows,
     part_of,
 )
+from trio_gossip.cli.printing import value_pieces
 
 _WIDTH_MIN: Final = 40
 
@@ -62,11 +63,20 @@ def show(
     except ControlWireError as error:
         result = f"malformed response: {error}"
         raise BadInputError(f"--control {control}: {result}") from error
-    for line in [json.dumps(found)] if as_json else lines(found):
-        click.echo(line)
+    if as_json:
+        echo_pieces(json_pieces(found))
+    else:
+        for line in lines(found):
+            click.echo(line)
     if response.error is not None:
         raise click.ClickException(response.error)
     return found
+
+
+def echo_pieces(pieces: Iterable[str]) -> None:
+    """Print pieces of text, followed by a line break."""
+    for part in gather(pieces, "\n"):
+        click.echo(part, nl=False)
 
 
 def announce_cluster(control: str, as_json: bool) -> None:
@@ -128,26 +138,30 @@ def trouble_lines(tree: Tree, width: int | None = None) -> Iterator[str]:
         yield ""
 
 
-def table(titles: Sequence[str], rows: Iterable[list[str]]) -> Iterator[str]:
+def table(titles: Sequence[str], rows: Iterable[Sequence[str | bytes]]) -> Iterator[str]:
     """Format sorted rows under their titles, omitting columns that are empty in every row."""
-    rows = sorted(rows)
-    shown = [n for n in range(len(titles)) if n == 0 or any(row[n] for row in rows)]
-    return columns([[row[n] for n in shown] for row in (titles, *rows)])
+    ordered = sorted(map(tuple, rows))
+    shown = [n for n in range(len(titles)) if n == 0 or any(row[n] for row in ordered)]
+    return columns([[row[n] for n in shown] for row in (titles, *ordered)])
 
 
-def columns(rows: Iterable[Sequence[str]]) -> Iterator[str]:
-    """Format rows as aligned columns."""
-    # Names, metadata and errors come from other members and may contain terminal escapes.
-    clean = [[visible(cell) for cell in row] for row in rows]
-    # The last column is not padded, or one large value in it would slow down every line.
-    padded_columns = list(zip(*clean, strict=True))[:-1]
-    widths = [max(map(_width_of, column)) for column in padded_columns]
-    for *first, last in clean:
+def columns(rows: Iterable[Sequence[str | bytes]]) -> Iterator[str]:
+    """Format rows as aligned columns. Values belong in the last one, as bytes."""
+    rows = list(rows)
+    # The last column is not padded, so each large value in it is converted only for its own line.
+    padded = [[_cell_text(cell) for cell in row[:-1]] for row in rows]
+    widths = [max(map(_width_of, column)) for column in zip(*padded, strict=True)]
+    for first, row in zip(padded, rows, strict=True):
         cells = (
             cell + " " * (width - _width_of(cell))
             for cell, width in zip(first, widths, strict=True)
         )
-        yield "  ".join([*cells, last]).rstrip()
+        yield "  ".join([*cells, _cell_text(row[-1])]).rstrip()
+
+
+def _cell_text(cell: str | bytes) -> str:
+    # Names, metadata and errors come from other members and may contain terminal escapes.
+    return visible(cell) if isinstance(cell, str) else "".join(value_pieces(cell))
 
 
 def _width_of(text: str) -> int:
