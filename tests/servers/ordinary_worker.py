@@ -117,7 +117,7 @@ async def main(name, release, seeds):
         cluster.add_singleton("poll", poll, sticky=True)
         cluster.add_singleton("export", anyio.sleep_forever, majority_of=9)
         cluster.add_every("tick", 2, tick)
-        cluster.add_cron("clean-up", "*/5 * * * * *", clean_up)
+        cluster.add_cron("clean-up", "* * * * * SUN,FRI", clean_up)
 
         counts = Counts()
         replica = await cluster.replicate(
