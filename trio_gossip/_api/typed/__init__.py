@@ -5,6 +5,10 @@ msgspec (``libraries.py``) when a declaration is made, and ``plain.py`` decides 
 whether a type's values can skip most of the sender's checks. The layers below see only bytes,
 except that they recognize a declared error (``services/_rpc/error_payloads.py``).
 
+The sender reads its own JSON back. ``round_trip.py`` compares the result with the value, down to
+``leaves.py``, and ``places.py`` says where the type asks for a change. ``defaults.py`` finds the
+defaults that cannot be read back.
+
 ``unset.py`` finds a model's unset fields, and ``marks.py`` marks them in white space after its
 JSON. If validation moves or renames them, ``second_reading.py`` finds them again. Whatever shows a
 value to people calls ``without_marks`` of ``_util/white_space.py``.
