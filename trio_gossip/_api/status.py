@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeAlias
 import attrs
 import trio
 
+from trio_gossip._api.diagnostics import most_serious
 from trio_gossip._model.members import MemberState
 
 if TYPE_CHECKING:
@@ -144,11 +145,6 @@ def unready_cause(cluster: Cluster[Any], *, may_be_isolated: bool = False) -> st
     if cluster.is_isolated and not (may_be_isolated or cluster.config.quorum):
         return "this member is isolated"
     return None
-
-
-def most_serious(troubles: Mapping[str, str]) -> tuple[str, str] | None:
-    """Return the first kind of trouble that is present and its advice, or None."""
-    return next(((kind, advice) for kind, advice in troubles.items() if advice), None)
 
 
 def describe_traffic(statistics: ClusterStatistics[Any], *, is_protected: bool) -> Traffic:
