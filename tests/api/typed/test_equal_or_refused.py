@@ -244,3 +244,28 @@ def test_the_payload_is_searched_once_for_all_secrets():
     comparison = Comparison(Payload(), exact=False)
     assert not comparison.find([SECRET] * 5, ["a digest"] * 5, Place([]), may_change=True)
     assert searches == [b'"**********"']
+
+
+def test_an_underscore_does_not_make_the_field_of_a_dataclass_stay_behind():
+    @dataclasses.dataclass
+    class Account:
+        _balance: int = dataclasses.field(default=0, init=False)
+
+    codec = Codec(Account, "it")
+    account = Account()
+    assert codec.load(codec.dump(account)) == account
+
+    account._balance = 5
+    with pytest.raises(TypeError, match="_balance: it would not be read back"):
+        codec.dump(account)
+
+
+def test_the_private_field_of_an_attrs_class_stays_behind():
+    @attrs.define
+    class Cached:
+        _hits: int = attrs.field(default=0, init=False)
+
+    codec = Codec(Cached, "it")
+    cached = Cached()
+    cached._hits = 5
+    assert codec.load(codec.dump(cached)) == Cached()
