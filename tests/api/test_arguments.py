@@ -377,6 +377,12 @@ def test_a_list_in_a_filter_is_explained(play, tag):
 
 
 @pytest.mark.long
+def test_the_error_for_a_long_list_in_a_filter_quotes_only_its_start(play):
+    with pytest.raises(TypeError, match=r"not \['role=web', .{,300}\.\.\.$"):
+        play(FILTERS["owners"], ["role=web"] * 1000)
+
+
+@pytest.mark.long
 def test_update_tags_says_that_it_takes_a_mapping(play):
     with pytest.raises(LocalProtocolError, match="changes must be a mapping"):
         play(lambda a, b, changes: a.update_tags(changes), "role=web")
