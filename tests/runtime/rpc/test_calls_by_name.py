@@ -8,7 +8,15 @@ import trio
 from prometheus_client import generate_latest
 
 from tests.api.scraping import registered, samples
-from trio_gossip import AnswerError, Call, CallTimeoutError, GossipError, open_member, start_member
+from trio_gossip import (
+    AnswerError,
+    Call,
+    CallTimeoutError,
+    Cluster,
+    GossipError,
+    open_member,
+    start_member,
+)
 from trio_gossip.services._rpc.tally import NAMES_MAX
 
 
@@ -18,9 +26,11 @@ def counted(cluster):
 
 
 def outcomes(cluster, side):
+    is_on_trio = type(cluster) is Cluster
+    calls = cluster._call_totals() if is_on_trio else cluster._read_full_status().calls
     return {
         (totals.name, outcome): count
-        for totals in cluster._call_totals()
+        for totals in calls
         for outcome, count in totals.outcomes.items()
         if count and totals.side == side
     }
