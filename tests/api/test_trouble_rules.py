@@ -20,6 +20,7 @@ HEALTHY = {
     "quorum": None,
     "refusal": "",
     "name_held": "",
+    "jobs_wait": "",
     "unreached": "",
     "excluded": "",
     "store": None,
@@ -76,6 +77,7 @@ def member_with(**changes):
         readiness=SimpleNamespace(has_lease=lambda: has_lease),
         name_hold=SimpleNamespace(advice=facts.name_held),
         store=facts.store,
+        jobs=SimpleNamespace(wait_report=SimpleNamespace(describe=lambda: facts.jobs_wait)),
         expiring=SimpleNamespace(
             skipped=lambda: facts.skipped,
             wrong_clocks=lambda: facts.wrong_clocks,
@@ -102,6 +104,7 @@ CAUSES = [
     ("refused", {"refusal": "check the key"}, "check the key"),
     ("refused", {"name_held": "the name is held"}, "the name is held"),
     ("cut off", {"is_unanswered": True}, "no member responds"),
+    ("waiting for hosts", {"jobs_wait": "b is silent"}, "b is silent"),
     ("hard to reach", {"unreached": "no dial back"}, "no dial back"),
     ("hard to reach", {"excluded": "declared failed"}, "declared failed"),
     ("not saving", {"store": store("the disk is full")}, "the disk is full"),

@@ -71,6 +71,8 @@ def job_records(statuses: Iterable[JobStatus]) -> list[Record]:
             "schedule": status.schedule,
             "zone": status.zone,
             "is_idle": status.is_idle,
+            "wait_reason": status.wait_reason,
+            "wait_until": status.wait_until,
         }
         for status in by_urgency(statuses)
     ]

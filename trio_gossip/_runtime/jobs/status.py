@@ -5,8 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 import attrs
+import trio
 
 from trio_gossip._runtime.jobs.cron import describe_schedule
+from trio_gossip._runtime.jobs.waiting import describe_wait, is_held_up
 from trio_gossip._util.exports import exported_from
 from trio_gossip.services._jobs.record import TIME_MAX, PeriodStage, Result, RunOutcome, Start
 from trio_gossip.services._jobs.wire import DONE, OFFERS, RUNS, split_name
@@ -54,6 +56,9 @@ class JobStatus:
         schedule: A periodic job's schedule in words, or None if it is unknown.
         zone: The name of the schedule's time zone, or None.
         is_idle: Whether the job is periodic, and no run is in progress.
+        wait_reason: If the job waits for silent hosts, a text that names them and says how to end
+            the wait, otherwise None.
+        wait_until: The time at which that wait ends at the latest, or None.
     """
 
     key: str
@@ -75,17 +80,27 @@ class JobStatus:
     schedule: str | None = attrs.field(default=None, kw_only=True, eq=False)
     zone: str | None = attrs.field(default=None, kw_only=True, eq=False)
     is_idle: bool = attrs.field(default=False, kw_only=True, eq=False)
+    wait_reason: str | None = attrs.field(default=None, kw_only=True, eq=False)
+    wait_until: float | None = attrs.field(default=None, kw_only=True, eq=False)
 
 
 def statuses(board: Board, config: Config) -> list[JobStatus]:
     """Return the status of each job that is wanted, done, or has recently been in trouble."""
     now = board.wall_us() / 1e6
-    found = list[JobStatus]()
+    found: dict[bytes, JobStatus] = {}
     for name in sorted({*board.tables.by_job, *board.jobs, *board.records.held}):
         status = status_of(board, config, name)
         if status.is_wanted or status.is_done or _has_recent_trouble(status, now, config):
-            found.append(status)
-    return found
+            found[name] = status
+
+    if (wait := board.hosts.wait()) is not None:
+        trio_now = trio.current_time()
+        reason = describe_wait(wait, trio_now)
+        until = now + wait.until - trio_now
+        for name, status in found.items():
+            if is_held_up(board, name, wait):
+                found[name] = attrs.evolve(status, wait_reason=reason, wait_until=until)
+    return list(found.values())
 
 
 def _has_recent_trouble(status: JobStatus, now: float, config: Config) -> bool:

@@ -57,6 +57,7 @@ function makeJobRows(job) {
   row.append(key, state, runners, makeMoment("Last run", job.last_start), makeMoment("Next due", job.next_due, true), offers);
   const notes = Object.entries({
     schedule: job.schedule && `${job.schedule} (${job.zone})`,
+    wait: job.wait_reason && `waits, because ${job.wait_reason}`,
     outcome: outcomeOf(job),
     error: job.last_error && `last error: ${[job.last_error, job.last_message].filter(Boolean).join(": ")}`,
     success: job.last_success && `last success: ${momentOf(job.last_success)}`,

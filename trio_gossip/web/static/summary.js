@@ -4,6 +4,7 @@ const NAMES_LISTED = 5;
 const PROBLEMS_SHOWN = 20; // from each source, so that many failing jobs cannot hide a failed member
 const CARD_TITLES = { members: "Members", calls: "Calls", jobs: "Jobs", data: "Data" };
 const DATA_TROUBLES = ["no room", "overloaded", "skipping", "wrong clock"];
+const TROUBLE_CARDS = { "waiting for hosts": "jobs" };
 const TROUBLE_VERBS = { "no room": "has", "wrong clock": "has a", "silent host": "reports a", "wrong quorum": "reports a" };
 const TRAFFIC = {
   encrypted: ["alive", "All traffic between this member and others is encrypted."],
@@ -33,7 +34,7 @@ async function refreshStatus() {
   // A lapse of the quorum is both a trouble and the cause of not being ready, but it is one problem.
   const lapse = status.troubles.find(({ kind }) => kind === "no quorum");
   const found = status.troubles.filter((trouble) => trouble !== lapse).map(({ kind, text }) => ({
-    card: DATA_TROUBLES.includes(kind) ? "data" : "members",
+    card: DATA_TROUBLES.includes(kind) ? "data" : TROUBLE_CARDS[kind] ?? "members",
     tone: kind === "cut off" ? "failed" : "suspect",
     name: "This member",
     text: `${TROUBLE_VERBS[kind] ?? "is"} ${kind}: ${text}`,
