@@ -87,7 +87,7 @@ async def test_a_call_ends_quietly_when_its_member_stops_with_unsent_writes(
 
 @pytest.mark.long
 @pytest.mark.parametrize("succeeds", [True, False])
-async def test_a_call_that_only_waits_gets_the_writes_of_a_success(two, nursery, flushes, succeeds):
+async def test_a_call_that_only_waits_gets_no_handover(two, nursery, flushes, succeeds):
     worker, waiter = two
     worker.update_tags({"role": "worker"})
     start(nursery, waiter.run_once, "job", Probe(), tag="role=worker")
@@ -98,7 +98,7 @@ async def test_a_call_that_only_waits_gets_the_writes_of_a_success(two, nursery,
     await trio.sleep(2 * MOMENT)
     call.cancel()
     await trio.sleep(MOMENT)
-    assert flushes.names == [waiter.local.name] * succeeds
+    assert flushes.names == []
     flushes.done.set()
 
 
@@ -131,24 +131,17 @@ async def test_jobs_that_move_together_share_their_exchanges(monkeypatch, autoju
     assert exchange.await_count == 1
 
 
-@pytest.mark.parametrize(
-    ("count", "silent", "is_for_all", "is_confirmed"),
-    [(2, "1", False, True), (2, "1", True, False), (30, None, True, True)],
-    ids=["a second successor is silent", "a waiting member is silent", "many healthy members"],
-)
-async def test_a_flush_for_all_fails_for_a_silent_member_but_not_for_a_late_turn(
-    monkeypatch, autojump_clock, count, silent, is_for_all, is_confirmed
+@pytest.mark.parametrize(("silent", "is_confirmed"), [("first", False), ("second", True)])
+async def test_a_flush_fails_only_if_the_first_successor_is_silent(
+    monkeypatch, autojump_clock, silent, is_confirmed
 ):
-    async def hand_over(_host, name, _pauses, limiter):
-        if name != "0":  # the first always counts, and the order of the turns is random
-            async with limiter:
-                await trio.sleep(math.inf if name == silent else 0.3 * writes.FLUSH_SECONDS)
+    async def hand_over(_host, name, _pauses, _limiter):
+        await trio.sleep(math.inf if name == silent else 0)
         return True
 
     monkeypatch.setattr(writes, "hand_writes_to", hand_over)
     flusher = writes.HandoverWrites(Mock(), Mock())
-    names = [str(number) for number in range(count)]
-    assert await flusher.flush(lambda: names, is_for_all=is_for_all) == is_confirmed
+    assert await flusher.flush(lambda: ["first", "second"]) == is_confirmed
 
 
 @pytest.mark.long

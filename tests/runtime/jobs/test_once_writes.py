@@ -1,82 +1,175 @@
-"""The writes of a once-only job, when a member is cut off as the function ends."""
+"""The writes of a once-only job: ``run_once`` returns with them, or raises."""
+
+from contextlib import suppress
 
 import pytest
 import trio
 
+from trio_gossip import ClusterStoppedError, UnconfirmedError
+
 pytestmark = pytest.mark.long
 
-WARNING = "'job' has succeeded, but not all waiting members have confirmed its writes"
+SCHEMA = b"7" * 20_000  # too large for gossip
+WRITTEN = (SCHEMA, b"token")
 
 
-async def call_on_all(members, function):
-    """Run a job that ends with a write, and return what each call has found on its return."""
-    found = []
-
-    async def migrate(member):
-        await function(member)
-        member.shared.set("schema", b"7")
-
-    async def call(member):
-        await member.run_once("job", migrate, member)
-        found.append(member.shared.get("schema"))
-
-    async with trio.open_nursery() as nursery:
-        for member in members:
-            nursery.start_soon(call, member)
-    await trio.sleep(3)  # for the end of the runner's flush
-    return found
+def read(member):
+    return member.shared.get("schema"), member.expiring("tokens", ttl=3600).get("admin")
 
 
-@pytest.mark.parametrize(("settings", "outage"), [({}, 3.5), ({"quorum": "a b c"}, 4.0)])
-async def test_a_runner_that_is_cut_off_briefly_delivers_its_writes_first(
-    gossip_network, caplog, settings, outage
-):
-    async def cut_off(runner):
-        gossip_network.isolate(runner).end_after(outage)
+class Writer:
+    """A job that ends with writes. ``before`` is called with its first runner just before them."""
+
+    def __init__(self, before=lambda _: None):
+        self.before = before
+        self.runners = []
+        self.found = []
+        self.has_written = trio.Event()
+
+    async def migrate(self, member):
+        self.runners.append(member)
+        if len(self.runners) == 1:
+            self.before(member)
         await trio.sleep(0.2)
+        member.shared.set("schema", SCHEMA)
+        member.expiring("tokens", ttl=3600).set("admin", b"token")
+        self.has_written.set()
 
+    async def call(self, member):
+        with suppress(ClusterStoppedError):
+            await member.run_once("job", self.migrate, member)
+            self.found.append(read(member))
+
+    async def call_on_all(self, members):
+        with trio.fail_after(200):
+            async with trio.open_nursery() as nursery:
+                for member in members:
+                    nursery.start_soon(self.call, member)
+
+
+async def test_a_healthy_cluster_stays_ready_and_quiet(gossip_network, caplog):
+    writer = Writer()
+    async with gossip_network.clusters(*"abc") as members:
+        await writer.call_on_all(members)
+        assert all(member.is_ready for member in members)
+        assert members[0].jobs()[0].last_error is None
+        assert [each for each in caplog.records if each.levelname == "WARNING"] == []
+    assert writer.found == [WRITTEN] * 3
+
+
+@pytest.mark.parametrize("settings", [{}, {"quorum": "a b c"}], ids=["default", "quorum"])
+@pytest.mark.parametrize("outage", [3.5, 6, 20])
+@pytest.mark.parametrize("rank", [0, 1], ids=["the runner", "a waiter"])
+async def test_every_call_has_the_writes_after_an_outage(gossip_network, settings, outage, rank):
+    def cut_off(runner):
+        gossip_network.isolate(runner.owners("job", 3)[rank].name).end_after(outage)
+
+    writer = Writer(cut_off)
     async with gossip_network.clusters(*"abc", **settings) as members:
         gossip_network.set_faults(latency=(0.001, 0.004))
-        assert await call_on_all(members, cut_off) == [b"7"] * 3
-    assert WARNING not in caplog.text
+        await writer.call_on_all(members)
+    assert writer.found == [WRITTEN] * 3
+    if rank or outage < 4:  # otherwise the others take the runner for failed
+        assert len(writer.runners) == 1
 
 
-@pytest.mark.parametrize("rank", [0, 1, 2], ids=["the runner", "a waiter", "the last waiter"])
-async def test_the_runner_warns_if_a_waiting_member_has_not_confirmed_the_writes(
-    gossip_network, caplog, rank
-):
-    runners = []
+async def test_the_small_side_of_a_partition_fetches_the_writes(gossip_network):
+    def split(runner):
+        names = [owner.name for owner in runner.owners("job", 5)]
+        gossip_network.partition(names[:3], names[3:]).end_after(40)
 
-    async def cut_off(runner):
-        runners.append(runner)
-        if len(runners) == 1:
-            gossip_network.isolate(runner.owners("job", 3)[rank].name).end_after(6)
-        await trio.sleep(0.2)
+    writer = Writer(split)
+    async with gossip_network.clusters(*"abcde") as members:
+        await writer.call_on_all(members)
+    assert writer.found == [WRITTEN] * 5
 
+
+async def test_a_cut_link_does_not_repeat_the_function(gossip_network):
+    def cut(runner):
+        gossip_network.partition([runner.local.name], [runner.owners("job", 3)[2].name])
+
+    writer = Writer(cut)
     async with gossip_network.clusters(*"abc") as members:
-        await call_on_all(members, cut_off)
-        assert runners[0].statistics().engine.counters["job_flush_timeout"] == 1
-    assert WARNING in caplog.text
-    assert "next runner" not in caplog.text
+        await writer.call_on_all(members)
+        assert members[0].jobs()[0].last_error == "UnconfirmedError"
+    assert writer.found == [WRITTEN] * 3
+    assert len(writer.runners) == 1
 
 
-async def test_members_that_call_while_the_runner_is_cut_off_get_its_writes(gossip_network):
-    found = []
+@pytest.mark.parametrize("delay", [0, 0.05, 0.1, 0.2, 0.3, 0.5])
+@pytest.mark.parametrize("end", ["crash", "leave"])
+async def test_no_success_outlives_its_writes_when_the_runner_ends(
+    gossip_network, nursery, end, delay
+):
+    async def end_runner():
+        await writer.has_written.wait()
+        await trio.sleep(delay)
+        runner = writer.runners[0]
+        await (runner.leave() if end == "leave" else gossip_network.crash(runner))
 
-    async def call(member):
-        await member.run_once("job", migrate, member)
-        found.append(member.shared.get("schema"))
+    writer = Writer()
+    async with gossip_network.clusters(*"abc") as members:
+        gossip_network.set_faults(latency=(0.03, 0.05))
+        nursery.start_soon(end_runner)
+        await writer.call_on_all(members)
+        await trio.sleep(10)
+    assert writer.found in ([WRITTEN] * 2, [WRITTEN] * 3)
+    assert len(writer.runners) == 1 or end == "crash"
 
-    async def migrate(runner):
-        gossip_network.isolate(runner).end_after(3.5)
-        for member in others:
-            nursery.start_soon(call, member)
-        await trio.sleep(0.2)
-        runner.shared.set("schema", b"7")
 
-    async with gossip_network.clusters(*"abc", quorum="a b c") as (first, *others):
-        gossip_network.set_faults(latency=(0.001, 0.004))
-        await gossip_network.run_for(10)
-        async with trio.open_nursery() as nursery:
-            await call(first)
-    assert found == [b"7"] * 3
+async def test_every_member_of_a_large_cluster_with_slow_links_has_the_writes(gossip_network):
+    writer = Writer()
+    async with gossip_network.clusters(*(f"m{number}" for number in range(16))) as members:
+        gossip_network.set_faults(latency=(0.1, 0.15))
+        await writer.call_on_all(members)
+    assert writer.found == [WRITTEN] * 16
+    assert len(writer.runners) == 1
+
+
+async def test_a_member_that_joins_later_has_the_writes_and_saves_them(gossip_network):
+    writer = Writer()
+    async with gossip_network.clusters("a", "b", store="gossip.db") as (a, b):
+        await b.leave()
+        await writer.call(a)
+        gossip_network.set_faults(latency=(0.03, 0.05))
+        await writer.call(await gossip_network.restart("b"))
+        await gossip_network.crash("a")
+        await writer.call(await gossip_network.restart("b"))
+    assert writer.found == [WRITTEN] * 3
+    assert writer.runners == [a]
+
+
+async def test_a_member_that_cannot_fetch_the_writes_raises_and_saves_no_success(
+    gossip_network, nursery
+):
+    writer = Writer()
+    async with (
+        gossip_network.cluster("a") as a,
+        gossip_network.cluster("b", store="gossip.db") as b,
+    ):
+        await writer.call(a)
+        for number in range(200):  # so that the fetch takes longer than the news
+            a.shared.set(f"ballast/{number}", SCHEMA)
+        gossip_network.set_faults(latency=(0.03, 0.05))
+        nursery.start_soon(b.join, ["a"])
+        while not any(job.is_done for job in b.jobs()):
+            await trio.sleep(0.01)
+        await gossip_network.crash(a)
+        with pytest.raises(UnconfirmedError, match="could not fetch"):
+            await writer.call(b)
+        b = await gossip_network.restart("b")
+        await writer.call(b)
+    assert writer.found == [WRITTEN] * 2
+    assert writer.runners == [a, b]
+
+
+async def test_a_saved_success_returns_without_a_quorum(gossip_network):
+    writer = Writer()
+    async with gossip_network.clusters("a", "b", quorum=["a"], store="gossip.db") as members:
+        await writer.call_on_all(members)
+        await gossip_network.crash("a")
+        b = await gossip_network.restart("b")
+        await writer.call_on_all([b])
+        assert not b.is_ready
+    assert writer.found == [WRITTEN] * 3
+    assert len(writer.runners) == 1

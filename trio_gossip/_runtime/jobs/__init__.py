@@ -5,6 +5,9 @@
 owners of a key, and ``_process/executor_work.py`` finds the threads that a cancelled job has left
 running. ``waiting.py`` reports a wait for silent hosts.
 
+``writes.py`` delivers the writes of a job that moves, and ``once_writes.py`` those of a once-only
+job.
+
 Following a job, with paths relative to ``trio_gossip/``:
 
 Members ``a`` and ``b`` both call ``add_every("report", 60, report)``, and ``a`` ranks higher for

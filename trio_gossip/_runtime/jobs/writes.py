@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from itertools import repeat
 from typing import TYPE_CHECKING, Final
 from weakref import WeakValueDictionary
@@ -59,30 +58,19 @@ class HandoverWrites:
             for scope, plane in zip(Scope, state.planes, strict=True)
         )
 
-    async def flush(self, successors: Callable[[], list[str]], *, is_for_all: bool = False) -> bool:
-        """Send the current state to a job's successors; return False if the first lacks it.
-
-        With ``is_for_all``, any other counts too, if its turn came in the first half of the time.
-        In a large cluster with slow links, healthy members get their turn late or not at all.
-        """
+    async def flush(self, successors: Callable[[], list[str]]) -> bool:
+        """Send the current state to a job's successors; return False if the first lacks it."""
         after = self._exchanges
         flushed = set[str]()
-        turns: dict[str, _Turn] = {}
-        half_time = trio.current_time() + FLUSH_SECONDS / 2
         with trio.move_on_after(FLUSH_SECONDS):
             # The line of succession may change while we wait.
             while names := [name for name in successors() if name not in flushed]:
                 async with ProtectedNursery() as nursery:
                     for name in names:
-                        turns[name] = _Turn(self._limiter)
-                        nursery.start_soon(self._flush_to, name, after, flushed, turns[name])
-        names = successors()
-        expected = names[:1]
-        if is_for_all:
-            expected += [name for name in names if name in turns and turns[name].at <= half_time]
-        return flushed.issuperset(expected)
+                        nursery.start_soon(self._flush_to, name, after, flushed)
+        return flushed.issuperset(successors()[:1])
 
-    async def _flush_to(self, name: str, after: int, flushed: set[str], turn: _Turn) -> None:
+    async def _flush_to(self, name: str, after: int, flushed: set[str]) -> None:
         """Wait for a successful exchange with a member that started after exchange ``after``."""
         flush = self._flushes.setdefault(name, _Flush())
         async with flush.lock:
@@ -90,7 +78,7 @@ class HandoverWrites:
                 self._exchanges += 1
                 number = self._exchanges
                 pauses = repeat(_RETRY_SECONDS)
-                if await hand_writes_to(self._driver, name, pauses, turn):
+                if await hand_writes_to(self._driver, name, pauses, self._limiter):
                     flush.confirmed = number
         flushed.add(name)
 
@@ -101,22 +89,3 @@ class _Flush:
     def __init__(self) -> None:
         self.lock = trio.Lock()
         self.confirmed = 0
-
-
-class _Turn:
-    """One member's use of the limiter.
-
-    Attributes:
-        at: The time at which the first attempt to reach the member began, or infinity.
-    """
-
-    def __init__(self, limiter: trio.CapacityLimiter) -> None:
-        self.at = math.inf
-        self._limiter = limiter
-
-    async def __aenter__(self) -> None:
-        await self._limiter.acquire()
-        self.at = min(self.at, trio.current_time())
-
-    async def __aexit__(self, *_: object) -> None:
-        self._limiter.release()

@@ -40,10 +40,17 @@ def add_job_records(host: DriverHost, jobs: Runners, keeper: Keeper) -> None:
             jobs.wake()
 
     def dump() -> list[Row]:
-        return [(name.hex(), encode_record(record)) for name, record in records.held.items()]
+        names = [name for name in records.held if name not in jobs.fetch.unfetched]
+        return [(name.hex(), encode_record(records[name])) for name in names]
 
     def keep(name: bytes, record: JobRecord) -> None:
-        backlog.put(JOBS, name.hex(), encode_record(record))
+        # After a restart, a saved success makes `run_once` return, so its writes are saved first.
+        if name not in jobs.fetch.unfetched:
+            backlog.put(JOBS, name.hex(), encode_record(record))
+
+    def keep_fetched(names: set[bytes]) -> None:
+        for name in sorted(names & records.held.keys()):
+            keep(name, records[name])
 
     def drop(name: bytes, record: JobRecord) -> None:
         backlog.remove(JOBS, name.hex(), encode_record(record))
@@ -51,6 +58,7 @@ def add_job_records(host: DriverHost, jobs: Runners, keeper: Keeper) -> None:
     records.on_change.append(keep)
     records.on_drop.append(drop)
     keeper.add(Table(JOBS, _merge_rows, load, dump))
+    jobs.fetch.on_fetched = keep_fetched
     jobs.save = keeper.save
 
 

@@ -15,8 +15,8 @@ if TYPE_CHECKING:
     from trio_gossip.services._jobs.record import Failure
 
 RELEASE_SECONDS: Final = 3.0
-"""Maximum seconds for which ``run_once`` waits for the last writes of the function that succeeded
-on another member. It then returns anyway.
+"""Maximum seconds for which ``run_once`` waits for another member to release a finished job. A
+runner of 0.18 delivers the function's writes only between its success and that release.
 """
 
 
@@ -120,8 +120,7 @@ class OnceDuty(Duty):
         if self._has_turn and job.recorded and not job.is_revoked:
             return math.inf  # the attempt or the success has not been acknowledged yet
         if self._record.is_done:
-            # The runner delivers the function's last writes before it releases the job. So the
-            # other calls return only then, or after a time limit.
+            # A runner of 0.18 is still delivering the function's writes while it holds the job.
             self.abandon()
             self._return_at = min(self._return_at, now + RELEASE_SECONDS)
             self.is_over = not self._board.rivals.has_runner(job) or now >= self._return_at
@@ -179,7 +178,7 @@ class OnceDuty(Duty):
         self._observer.attempting(self.spec.key, follows_lost_run=is_lost)
 
     def end(self, now: float, outcome: RunOutcome, failure: Failure = NO_FAILURE) -> None:
-        """See :class:`Duty`."""
+        """See :class:`Duty`. A success has a ``failure`` if its writes are not confirmed."""
         result = self._result(outcome, now, failure)
         is_done = outcome is RunOutcome.SUCCEEDED
         # The call keeps the job until its success is acknowledged, or its pause is over.
