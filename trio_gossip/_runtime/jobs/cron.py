@@ -2,7 +2,8 @@
 
 cronsim follows Debian's cron at a change of daylight saving time. If neither the minute nor the
 hour starts with ``*``, a time that is skipped runs when the gap ends, and a time that is repeated
-runs only the first time. Other expressions follow the clock as it runs.
+runs only the first time. Other expressions follow the clock as it runs. A change of a job's zone is
+treated in the same way.
 """
 
 from __future__ import annotations
@@ -69,6 +70,7 @@ class Cron(Schedule):
         # cronsim applies Debian's rules only to five fields, so the seconds are evaluated apart.
         self._minutes = " ".join(fields[-5:])
         self._seconds = _seconds_of(fields[0]) if len(fields) == 6 else (0,)
+        self._expression = " ".join(fields)
         if self.after(_SOME_TIME) == TIME_MAX:
             raise LocalProtocolError(f"no date matches the cron expression {quoted(expression)}")
 
@@ -80,6 +82,24 @@ class Cron(Schedule):
             if (start := minute + second * _SECOND) > time:
                 return min(start, TIME_MAX)
         return TIME_MAX
+
+    def counterpart(self, period: int, text: str) -> int | None:
+        """See :class:`Schedule`. That period has the same date and time of day in this zone."""
+        expression, zone_name = _split_text(text)
+        if expression != self._expression or not _has_fixed_times(self._minutes):
+            return None
+        try:
+            zone = _find_zone(zone_name)
+        except LocalProtocolError:  # this host's database lacks the other member's zone
+            return None
+
+        minute, within_minute = divmod(period, _MINUTE)
+        # A time that daylight saving time skips has run at the end of the gap, so its own time of
+        # day is unknown. The second before the period is earlier in either case.
+        before = datetime.fromtimestamp(60 * minute - 1, zone)
+        # If this zone skips or repeats that time of day, the earlier reading loses no period.
+        second = min(before.replace(tzinfo=self._zone, fold=fold).timestamp() for fold in (0, 1))
+        return min(self._minute_after(round(second) * _SECOND) + within_minute, TIME_MAX)
 
     def _minute_after(self, time: int) -> int:
         """Return the first matching minute after a time. An answer holds until that minute."""
@@ -93,6 +113,21 @@ class Cron(Schedule):
 @lru_cache(maxsize=1024)
 def _check(expression: str) -> None:
     CronSim(expression, datetime.fromtimestamp(0, UTC))
+
+
+@lru_cache(maxsize=1024)
+def _has_fixed_times(expression: str) -> bool:
+    """Return whether five fields name times of day, and not a rhythm such as every hour."""
+    minute, hour, *_ = expression.split()
+    if minute.startswith("*") or hour.startswith("*"):
+        return False
+    return len(CronSim(expression, datetime.fromtimestamp(0, UTC)).hours) < 24
+
+
+def _split_text(text: str) -> tuple[str, str]:
+    """Return the expression and the zone of a cron schedule's text, which has both in quotes."""
+    expression, _, zone = text[1:-1].rpartition(" ")
+    return expression, zone
 
 
 @lru_cache(maxsize=64)
@@ -133,8 +168,7 @@ def describe_schedule(text: str) -> tuple[str | None, str | None]:
     # The text of an interval is its length in microseconds.
     if text.isascii() and text.isdigit() and (seconds := int(text) / 1e6):
         return _describe_interval(seconds), "UTC"
-    # The text of a cron schedule is its expression and its zone, in quotes.
-    expression, _, zone = text[1:-1].rpartition(" ")
+    expression, zone = _split_text(text)
     if interval := _interval_of(expression):
         return _describe_interval(interval), zone
     with suppress(Exception):  # cronsim has no words for some expressions that it can evaluate

@@ -125,7 +125,7 @@ class RunWatch:
 
     def check_record(self, record: JobRecord) -> bool:
         """Return whether the job's record proves a second run."""
-        is_new_start = record.start != self._known.start
+        is_new_start = record.start not in (self._known.start, self.job.run)
         if is_new_start and record.start.serial >= self._serial:  # that run began after ours
             return True
         if self.job.spec.is_once:

@@ -16,8 +16,13 @@ ON_TIME_SECONDS: Final = 1.0
 """Seconds for which the current period counts as on time, however small ``catch_up`` is."""
 
 SKEW_SECONDS: Final = 5.0
-"""Seconds by which the clocks of two runners may differ, however short the period is. If the last
-period lies further ahead, and beyond the next period, the schedule is set back.
+"""Seconds by which the clocks of two runners may differ. If the last period lies further ahead, the
+runner warns while it waits.
+"""
+
+CLOCK_WAIT_SECONDS: Final = 3 * 3600.0
+"""Maximum seconds that a runner waits for its clock to reach the last period again, as in Debian's
+cron. If that period lies further ahead, and beyond the next one, the schedule is set back.
 """
 
 CATCH_UP_MAX: Final = 100
@@ -78,8 +83,8 @@ def next_step(
     if not mark.serial:  # a new job owes no period from before its offer
         return ScheduleStep(Action.START, now if offered_at is None else offered_at)
 
-    horizon = max(schedule.after(now), now + round(1e6 * SKEW_SECONDS))
-    if position > horizon:  # another clock was ahead, or ours is behind; waiting could take years
+    if position > _horizon(schedule, now, CLOCK_WAIT_SECONDS):
+        # Another clock was far ahead, or ours is far behind. Waiting could take years.
         return ScheduleStep(Action.SET_BACK, now)
     # This precedes the checks below, whose START would replace the mark of the unfinished period.
     if spec.again and mark.is_unfinished:
@@ -87,16 +92,64 @@ def next_step(
         return ScheduleStep(action, mark.period)
     # 0 is an unknown schedule, which a stored record can have, and so is no sign of a change.
     if mark.schedule not in (0, schedule.id):
-        # The schedule has changed. Nothing was owed before the old schedule was due.
-        return ScheduleStep(Action.START, max(position, min(now, mark.due - 1)))
-    if _should_undo_set_back(record, schedule, now, horizon):
+        return _step_for_new_schedule(record, spec, now, offered_at)
+    if _should_undo_set_back(record, schedule, now):
         # Unless the last step was dated too early, the gap may be real time in which nothing ran.
         was_clock_behind = seen_at is not None and seen_at - mark.at > 1e6 * SKEW_SECONDS
         return ScheduleStep(Action.START if was_clock_behind else Action.RESUME, record.resume)
     return _step_for_due_periods(record, spec, now, offered_at) or _step_for_last_period(record)
 
 
-def _should_undo_set_back(record: JobRecord, schedule: Schedule, now: int, horizon: int) -> bool:
+def _horizon(schedule: Schedule, now: int, seconds: float) -> int:
+    """Return the time some seconds from now, or the next period if that is later."""
+    return max(schedule.after(now), now + round(1e6 * seconds))
+
+
+def first_owed(record: JobRecord, schedule: Schedule) -> int | None:
+    """Return the period of a schedule that a record has as its next one, perhaps in another zone.
+
+    This is None if the record's schedule differs in more than the zone.
+    """
+    mark = record.mark
+    due = mark.period if mark.is_unstarted else mark.due
+    if mark.schedule != schedule.id:
+        return schedule.counterpart(due, mark.text)
+    # Hosts with different rules for a zone can disagree about the periods of one schedule.
+    return due if schedule.after(due - 1) == due else None
+
+
+def held_until(record: JobRecord, schedule: Schedule) -> int:
+    """Return the time up to which a schedule would repeat what has run in another zone, or 0.
+
+    The mark keeps this in ``due``. A later position would do the same, but could not be taken back
+    if the job returns to a member with the first zone.
+    """
+    has_run = record.start.serial or record.result.serial or record.mark.is_unfinished
+    owed = first_owed(record, schedule)
+    if has_run and owed is not None and owed > schedule.after(record.position):
+        return owed - 1
+    return 0
+
+
+def _step_for_new_schedule(
+    record: JobRecord, spec: JobSpec, now: int, offered_at: int | None
+) -> ScheduleStep:
+    """Return the first step with a schedule that differs from the record's."""
+    old_due = record.mark.due
+    assert spec.schedule is not None, "the job is periodic"
+    owed = first_owed(record, spec.schedule)
+    if owed is None:  # nothing was owed before the old schedule was due
+        return ScheduleStep(Action.START, max(record.position, min(now, old_due - 1)))
+
+    # Only the zone differs. In a zone further east, the next period may have passed already. It
+    # counts as offered if the offer came in time for the old zone.
+    if offered_at is not None and owed < old_due:
+        offered_at -= old_due - owed
+    step = _step_for_due_periods(record, spec, now, offered_at)
+    return step or ScheduleStep(Action.START, record.position)
+
+
+def _should_undo_set_back(record: JobRecord, schedule: Schedule, now: int) -> bool:
     """Return whether the schedule seems to have been set back by a clock that was behind.
 
     A runner that follows the schedule owes one period at a time. If it owes several, its clock has
@@ -105,7 +158,8 @@ def _should_undo_set_back(record: JobRecord, schedule: Schedule, now: int, horiz
     """
     if not record.is_set_back:
         return False
-    is_resume_plausible = record.resume <= horizon  # or the next step would set it back again
+    # A position that is still ahead came from a fast clock, and would stop the job again.
+    is_resume_plausible = record.resume <= _horizon(schedule, now, SKEW_SECONDS)
     return is_resume_plausible and schedule.count(record.position, now, 2) > 1
 
 
@@ -118,7 +172,7 @@ def _step_for_due_periods(
     assert schedule is not None, "the job is periodic"
     # A period that was announced but never started is still owed.
     begun_until = mark.period - 1 if mark.is_unstarted else mark.period
-    settled_until = max(begun_until, record.counted)
+    settled_until = max(begun_until, record.counted, held_until(record, schedule))
     latest = schedule.latest(settled_until, now)
     if latest is None:
         return None

@@ -44,6 +44,9 @@ class CallingProgram(Program):
     def attempting(self, key, *, follows_lost_run):
         pass
 
+    def waiting_for_clock(self, key, position, now):
+        pass
+
     def set_back(self, key, position, now):
         self.ledger.set_back(self._works[key], position)
 
