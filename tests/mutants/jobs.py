@@ -37,8 +37,8 @@ def a_woken_runner_ignores_what_the_acknowledgements_bring(patch):
 def the_lease_of_a_failed_runner_is_ignored(patch):
     """Drop the leased claims of a failed member at once, while it may still run the job."""
 
-    def remove(original, self, peer, leased_until):
-        original(self, peer, -math.inf)
+    def remove(original, self, peer, leased_until, held_until):
+        original(self, peer, -math.inf, held_until)
 
     patch.wrap(Tables, "remove", remove)
 
