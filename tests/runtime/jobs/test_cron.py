@@ -264,3 +264,37 @@ def test_a_lone_step_that_divides_sixty_is_described_as_an_interval(expression, 
 def test_any_other_step_keeps_the_words_of_cronsim(expression):
     words = CronSim(expression, datetime(2030, 1, 1, tzinfo=BERLIN)).explain()
     assert describe_schedule(Cron(expression, BERLIN).text) == (words, "Europe/Berlin")
+
+
+@pytest.mark.parametrize(
+    ("expression", "old", "new", "period", "expected"),
+    [
+        ("0 3 * * MON", "UTC", "Asia/Tokyo", (2030, 1, 7, 3), (2030, 1, 6, 18)),
+        ("0 3 * * *", "UTC", "Etc/UTC", (2030, 1, 7, 3), (2030, 1, 7, 3)),
+        ("5,35 0 3 * * *", "UTC", BERLIN, (2030, 1, 7, 3, 0, 35), (2030, 1, 7, 2, 0, 35)),
+        # Berlin skips 02:30 on March 30, and repeats it on October 26.
+        ("30 2 * * *", BERLIN, "UTC", (2025, 3, 30, 1), (2025, 3, 30, 2, 30)),
+        ("30 2 * * *", "UTC", BERLIN, (2025, 3, 30, 2, 30), (2025, 3, 30, 1)),
+        ("30 2 * * *", "UTC", BERLIN, (2025, 10, 26, 2, 30), (2025, 10, 26, 0, 30)),
+    ],
+)
+def test_a_period_keeps_its_date_and_time_of_day_in_another_zone(
+    expression, old, new, period, expected
+):
+    found = Cron(expression, new).counterpart(microseconds(*period), Cron(expression, old).text)
+    assert found == microseconds(*expected)
+
+
+@pytest.mark.parametrize(
+    "expression", ["* * * * *", "0 */6 * * *", "*/5 9-17 * * *", "0 0/1 * * *"]
+)
+def test_a_rhythm_follows_the_clock_in_another_zone(expression):
+    text = Cron(expression, "UTC").text
+    assert Cron(expression, BERLIN).counterpart(microseconds(2030, 1, 1, 12), text) is None
+
+
+@pytest.mark.parametrize(
+    "text", ["", "60000000", "'0 4 * * * UTC'", "'0 3 * * * Nowhere'", "'0 3 * * * ../UTC'"]
+)
+def test_another_expression_or_an_unknown_zone_has_no_counterpart(text):
+    assert Cron("0 3 * * *", BERLIN).counterpart(microseconds(2030, 1, 1, 3), text) is None

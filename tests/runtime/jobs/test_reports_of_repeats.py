@@ -75,7 +75,7 @@ async def test_a_doubled_period_is_reported_if_the_latency_varies(gossip_network
     gossip_network.slow((0.001, 0.002))
     async with gossip_network.clusters(*"abcd") as members:
         for member in members:
-            member.add_every("report", 5, trio.sleep, 1)
+            member.add_every("report", 5, trio.sleep, 1, majority_of=1)
         await trio.sleep(7)
         assert repeats(*members) == 0
         with gossip_network.partition(["a", "b"], ["c", "d"]):

@@ -1,10 +1,17 @@
-"""What a periodic job reports when a gap follows a wrong clock. A period is ten seconds."""
+"""What a periodic job runs and reports after a wrong clock. A period is ten seconds."""
 
 import pytest
 
 from trio_gossip import current_job
+from trio_gossip.services._jobs import steps
 
 pytestmark = pytest.mark.long
+
+
+@pytest.fixture
+def short_wait(monkeypatch):
+    """Let a jump of a minute set a schedule back, so that an outage can outlast the jump."""
+    monkeypatch.setattr(steps, "CLOCK_WAIT_SECONDS", steps.SKEW_SECONDS)
 
 
 def offer(member, runs, **options):
@@ -36,6 +43,41 @@ async def jump_ahead_and_back(network, runs):
     return runner
 
 
+@pytest.mark.parametrize("seconds", [60, 3 * 3600])
+async def test_a_job_waits_and_warns_until_a_clock_has_made_up_its_jump(
+    gossip_network, caplog, seconds
+):
+    runs = []
+    async with gossip_network.cluster("a") as a:
+        offer(a, runs)
+        await gossip_network.run_for(25)
+        assert "clock" not in caplog.text
+        before = len(runs)
+        gossip_network.set_clock("a", -seconds)
+        await gossip_network.run_for(20)
+        assert "The schedule waits, so that no period runs twice" in caplog.text
+        gossip_network.set_clock("a", -60)  # spares the test the rest of the hours
+        await gossip_network.run_for(70)
+        assert (len(runs), len(set(runs)), skipped(runs)) == (before + 3, before + 3, 0)
+        assert missed(a) == 0
+
+
+@pytest.mark.parametrize("ahead", [4 * 3600, 365 * 86_400])
+async def test_a_job_goes_on_at_once_after_a_runner_whose_clock_was_far_ahead(
+    gossip_network, ahead
+):
+    runs = []
+    gossip_network.set_clock("b", ahead)
+    async with gossip_network.clusters("a", "b") as (a, b):
+        offer(b, runs, sticky=True)
+        await gossip_network.run_for(25)
+        offer(a, runs, sticky=True)
+        await b.leave()
+        await gossip_network.run_for(20)
+        assert [name for name, _ in runs[-3:]] == ["b", "a", "a"]
+
+
+@pytest.mark.usefixtures("short_wait")
 @pytest.mark.parametrize("catch_up", [None, 600])
 async def test_an_outage_after_a_fast_clock_is_reported(gossip_network, catch_up):
     runs = []
@@ -51,6 +93,7 @@ async def test_an_outage_after_a_fast_clock_is_reported(gossip_network, catch_up
             assert missed(a) == 10
 
 
+@pytest.mark.usefixtures("short_wait")
 @pytest.mark.parametrize("successor", ["runner", "standby"])
 async def test_a_pause_after_a_fast_clock_is_reported(gossip_network, successor):
     runs = []
@@ -75,7 +118,7 @@ async def test_the_successor_of_a_slow_clock_reports_no_period_that_has_run(goss
             offer(b, runs, sticky=True)
             await gossip_network.run_for(25)
             offer(a, runs, sticky=True)
-            gossip_network.set_clock("b", -1000)
+            gossip_network.set_clock("b", -20_000)
             await gossip_network.run_for(10)
             assert b.statistics().engine.counters["job_set_back"] == 1
         await gossip_network.run_for(20)

@@ -2,8 +2,18 @@
 
 import pytest
 
-from tests.services.jobs.ranked import CLAIMING, KEY, OFFERING, PLAIN, RUNNING, Ranked
+from tests.services.jobs.ranked import (
+    CLAIMING,
+    KEY,
+    NAME,
+    OFFERING,
+    PERIODIC,
+    PLAIN,
+    RUNNING,
+    Ranked,
+)
 from trio_gossip.services._jobs.job import JobSpec
+from trio_gossip.services._jobs.record import JobRecord, Mark, PeriodStage, Result, Start
 from trio_gossip.services._jobs.wire import DONE, FINAL, LEASED, PRESENT, STICKY
 
 
@@ -55,3 +65,80 @@ def test_exactly_one_of_two_runners_keeps_a_sticky_job(other, flags, lead, is_re
     world.pose(other, RUNNING | flags, job.token + lead)
     world.exchange()
     assert job.is_revoked == is_revoked
+
+
+# -- periodic jobs ------------------------------------------------------------------------
+
+
+def begin_run(world, job, name):
+    job.take_turn()
+    job.begin_run(Start(world[name].next_serial(), 1))
+
+
+@pytest.mark.parametrize("order", ["ab", "ba"])
+def test_the_later_of_two_runs_goes_on_whatever_the_ranks(order):
+    world, jobs = Ranked("ab"), []
+    for name in order:
+        world.show(name, name)
+    for name in order:
+        jobs.append(world.call(PERIODIC, name))
+        begin_run(world, jobs[-1], name)
+    world.show_all("ab")
+    world.exchange()
+    assert [job.is_revoked for job in jobs] == [True, False]
+
+
+def working_beside(other, lead):
+    """Return boards on which "b" is in a run, and another runner has a token that leads by so much.
+
+    That runner never enters a start, like one of 0.18.
+    """
+    world = Ranked("abc")
+    world.pose("a", PRESENT)
+    job = world.call(PERIODIC, "b")
+    begin_run(world, job, "b")
+    world.pose(other, RUNNING, job.token + lead)
+    world.exchange()
+    return world, job
+
+
+@pytest.mark.parametrize("lead", [-1, 1])
+def test_a_run_does_not_yield_to_an_idle_runner_of_a_higher_rank(lead):
+    _, job = working_beside("a", lead)
+    assert not job.is_revoked
+
+
+@pytest.mark.parametrize("has_ended", [False, True])
+def test_a_run_yields_to_a_later_one_only_until_that_has_ended(has_ended):
+    world, job = working_beside("c", 1)
+    serial = job.run.serial + 1
+    result = Result(serial if has_ended else 0)
+    world["b"].tables.learn(NAME, JobRecord(start=Start(serial, 1), result=result))
+    world.exchange()
+    assert job.is_revoked != has_ended
+
+
+@pytest.mark.parametrize(
+    ("other", "lead", "is_revoked"),
+    [
+        pytest.param("a", 1, True, id="a successor that goes on by rank"),
+        pytest.param("c", 1, False, id="a successor that yields by rank"),
+        pytest.param("a", -1, False, id="the announcement of a runner that wakes"),
+    ],
+)
+def test_a_later_mark_without_a_start_stops_a_run_only_for_a_successor_that_goes_on(
+    other, lead, is_revoked
+):
+    world, job = working_beside(other, lead)
+    mark = Mark(1, job.run.serial + 1, PeriodStage.BEGUN)
+    world["b"].tables.learn(NAME, JobRecord(mark=mark))
+    world.exchange()
+    assert job.is_revoked == is_revoked
+
+
+def test_an_idle_runner_gives_up_as_soon_as_it_learns_of_a_successor():
+    world = Ranked("ab")
+    job = world.call(PERIODIC, "a")
+    world["a"].tables.learn(NAME, JobRecord(token=job.token + 1))
+    world.exchange()
+    assert job.is_revoked

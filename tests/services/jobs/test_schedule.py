@@ -171,13 +171,18 @@ def test_the_schedule_continues_in_a_new_process_after_a_clock_was_ahead():
     assert world.observer.set_backs == 1
 
 
-def test_no_period_is_repeated_after_a_clock_was_behind_for_a_moment():
-    world = scheduled(periodic())
-    assert periods(world.work(110)) == [110]
-    world.ahead["a"] = -50
+@pytest.mark.parametrize(("behind", "set_backs"), [(50, 0), (20_000, 1)])
+def test_no_period_is_repeated_after_a_clock_was_behind_for_a_moment(behind, set_backs):
+    world = cluster(periodic())
+    world.ahead["a"] = 20_000
+    world.work(101)
+    world.work(110)
+    world.observer.missed_periods.clear()
+    world.ahead["a"] -= behind
     assert world.work(111) == []
-    world.ahead.clear()
-    assert periods(world.work(113) + world.work(120)) == [120]
+    world.ahead["a"] += behind
+    assert periods(world.work(113) + world.work(120)) == [20_120]
+    assert world.observer.set_backs == set_backs
     assert world.observer.missed_periods == []
 
 
