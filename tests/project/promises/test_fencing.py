@@ -1,4 +1,4 @@
-"""The section "Guard against two runners": ``majority_of``, and the fencing token.
+"""The section "One runner in a partition": the default, ``majority_of``, and the fencing token.
 
 A majority rules out two runners while links fail, but not after a pause or a restart. The token
 covers those too, as long as the clocks are right.
@@ -132,9 +132,14 @@ async def test_with_a_majority_no_failed_link_gives_two_runners(gossip_network):
     await play_splits(gossip_network, SIZE)
 
 
+@pytest.mark.history(8, quick=0)
+async def test_by_default_no_failed_link_gives_two_runners(gossip_network):
+    await play_splits(gossip_network, None)
+
+
 @pytest.mark.long
 def test_without_a_majority_a_failed_link_gives_two_runners():
-    find_broken_promise(OVERLAP, play_splits, None)
+    find_broken_promise(OVERLAP, play_splits, 1)
 
 
 @pytest.mark.history(8, quick=0)

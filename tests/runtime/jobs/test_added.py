@@ -175,7 +175,7 @@ async def test_a_job_that_its_options_keep_from_running_says_what_it_waits_for(t
 
 @pytest.mark.long
 @pytest.mark.parametrize(("majority_of", "runs_alone"), [(None, True), (3, False)])
-async def test_a_lone_survivor_takes_over_unless_the_job_needs_a_majority(
+async def test_a_lone_survivor_takes_over_after_a_wait_unless_the_job_needs_a_majority(
     gossip_network, three, majority_of, runs_alone
 ):
     runners = set()
@@ -193,9 +193,11 @@ async def test_a_lone_survivor_takes_over_unless_the_job_needs_a_majority(
     with gossip_network.isolate(three[2]):
         await trio.sleep(25)
         assert runners == {three[0]}
-        await trio.sleep(20)
+        await trio.sleep(265)
+        assert runners == {three[0]}
+        await trio.sleep(30)
         assert (three[2] in runners) is runs_alone
-    await trio.sleep(15)
+    await trio.sleep(60)
     assert runners == {three[0]}
 
 

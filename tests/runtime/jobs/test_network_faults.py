@@ -46,7 +46,7 @@ async def test_a_once_only_job_warns_if_its_last_runner_was_lost(
     gossip_network, three, nursery, caplog
 ):
     migration = Migration(nursery, seconds=100)
-    migration.offer(*three)
+    migration.offer(*three, majority_of=1)
     await trio.sleep(5)
     with gossip_network.isolate(three[0]):
         await trio.sleep(25)

@@ -44,6 +44,7 @@ async def test_a_period_does_not_run_if_its_runner_has_lost_the_job_during_the_s
     await trio.sleep(0.2)
     if loss == "revoked":
         readiness_of(alone).set(Hold.HUNG, "hung")
+        await trio.sleep(MOMENT)  # the board revokes the job in a task of its own
     else:
         await gossip_network.crash(alone)
     saved.set()
