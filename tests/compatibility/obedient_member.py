@@ -165,6 +165,15 @@ class Commands:
         await self._cluster.run_once(key, self._run, key)
         return key in self._runs
 
+    async def write_once(self, key):
+        """Have a job write a key that is too large for gossip, and return the size found."""
+
+        async def write():
+            self._cluster.shared.set(key, bytes(60_000))
+
+        await self._cluster.run_once(key, write)
+        return len(self._cluster.shared.get(key))
+
     async def add_hourly(self, key):
         self._hourly = self._cluster.add_every(key, HOUR, self._run, key)
 

@@ -115,6 +115,13 @@ def test_a_job_that_has_run_once_on_0_18_is_not_repeated(pair):
     assert not pair["new"]("run_once", "migrate")
 
 
+@in_each_direction
+def test_run_once_returns_with_the_writes_of_the_other_version(start, names):
+    members = {name: start(name) for name in ("old", "new")}
+    connect(members["old"], members["new"])
+    assert [members[name]("write_once", "schema") for name in names] == [60_000] * 2
+
+
 def test_0_18_tells_the_schedule_of_a_job_in_words(pair):
     """The words are among the details that it omits from its records without the flag 8."""
     pair["old"]("add_hourly", "backup")

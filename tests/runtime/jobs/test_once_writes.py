@@ -163,6 +163,17 @@ async def test_a_member_that_cannot_fetch_the_writes_raises_and_saves_no_success
     assert writer.runners == [a, b]
 
 
+async def test_a_known_success_returns_at_once_on_the_small_side(gossip_network):
+    writer = Writer()
+    async with gossip_network.clusters(*"abc") as members:
+        await writer.call_on_all(members)
+        with gossip_network.isolate("c"):
+            await gossip_network.run_for(40)
+            with trio.fail_after(1):
+                await writer.call(members[2])
+    assert writer.found == [WRITTEN] * 4
+
+
 async def test_a_saved_success_returns_without_a_quorum(gossip_network):
     writer = Writer()
     async with gossip_network.clusters("a", "b", quorum=["a"], store="gossip.db") as members:

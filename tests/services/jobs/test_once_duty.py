@@ -6,7 +6,7 @@ import pytest
 
 from tests.services.jobs.duties import Caller
 from trio_gossip.services._jobs.job import JobSpec
-from trio_gossip.services._jobs.once import RELEASE_SECONDS, OnceDuty
+from trio_gossip.services._jobs.once import OnceDuty
 from trio_gossip.services._jobs.record import Result, RunOutcome, Start
 
 
@@ -49,8 +49,6 @@ def test_a_waiting_call_returns_although_the_finished_runner_never_releases_the_
     world.exchange(2)
     waiting = world.duties["agent"]
     waiting.advance(world.now)
-    assert not waiting.is_over
-    waiting.advance(world.now + RELEASE_SECONDS)
     assert waiting.is_over
 
 

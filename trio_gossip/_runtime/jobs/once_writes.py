@@ -1,11 +1,12 @@
 """The writes of a once-only job, which every member must have before its ``run_once`` returns.
 
 The runner has them confirmed before it publishes the success. So a member that hears of a success
-has the writes, with three exceptions, in which it fetches them first:
+has the writes, with four exceptions, in which it fetches them first:
 
 * It is new, and still fetching the cluster's keys.
 * It has been suspected, so the runner may have taken it for failed, and left it out.
 * The success is marked as unconfirmed. The function has done its work, so it is not run again.
+* The news comes from a member of 0.18, whose runners publish a success first.
 """
 
 from __future__ import annotations
@@ -19,12 +20,14 @@ from trio_gossip._model.errors import LocalProtocolError, UnconfirmedError
 from trio_gossip._runtime.confirm import TIMEOUT_SHARE
 from trio_gossip._runtime.jobs.writes import FLUSH_SECONDS
 from trio_gossip._runtime.readiness import Hold
+from trio_gossip.codec._services import release_of
 from trio_gossip.services._confirm.gaps import Gap, Reason, Verdict, explain
 from trio_gossip.services._jobs.record import NO_FAILURE, Failure
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
+    from trio_gossip._model.members import Member
     from trio_gossip._runtime.host import DriverHost
     from trio_gossip._runtime.readiness import Readiness
     from trio_gossip.services._jobs.record import JobRecord
@@ -122,12 +125,13 @@ class OnceFetch:
         """Whether a peer has failed during the fetch. One that leaves hands its keys over."""
         self._contact = trio.lowlevel.ParkingLot()
 
-    def hear(self, peer: str, name: bytes, record: JobRecord) -> None:
+    def hear(self, peer: Member, name: bytes, record: JobRecord) -> None:
         """Note a success that a peer has just told of."""
         refutations = self._count("refuted")
-        if record.result.error or refutations > self._refutations:
+        is_unconfirmed = bool(record.result.error) or release_of(peer) == "0.18"
+        if is_unconfirmed or refutations > self._refutations:
             self._refutations = refutations
-            self._witnesses.add(peer)
+            self._witnesses.add(peer.name)
         elif not (self._is_behind() or self.unfetched):
             return
         self.unfetched.add(name)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from trio_gossip.services._jobs.duty import Duty, following, retry_pause
 from trio_gossip.services._jobs.record import NO_FAILURE, JobRecord, Result, RunOutcome, Start
@@ -13,11 +13,6 @@ if TYPE_CHECKING:
     from trio_gossip.services._jobs.duty import Observer
     from trio_gossip.services._jobs.job import JobSpec
     from trio_gossip.services._jobs.record import Failure
-
-RELEASE_SECONDS: Final = 3.0
-"""Maximum seconds for which ``run_once`` waits for another member to release a finished job. A
-runner of 0.18 delivers the function's writes only between its success and that release.
-"""
 
 
 class OnceDuty(Duty):
@@ -41,8 +36,6 @@ class OnceDuty(Duty):
         self.obstacle: str | None = None
         self._retry_at = math.inf
         """The end of the pause after a failed attempt."""
-        self._return_at = math.inf
-        """The time at which the call returns from a finished job, even if it still has a runner."""
         self._last_attempt_at = math.inf
         """The time from which a failure ends a call that has a timeout but no ``attempts``."""
         self._earlier_failures: int | None = None
@@ -120,11 +113,9 @@ class OnceDuty(Duty):
         if self._has_turn and job.recorded and not job.is_revoked:
             return math.inf  # the attempt or the success has not been acknowledged yet
         if self._record.is_done:
-            # A runner of 0.18 is still delivering the function's writes while it holds the job.
             self.abandon()
-            self._return_at = min(self._return_at, now + RELEASE_SECONDS)
-            self.is_over = not self._board.rivals.has_runner(job) or now >= self._return_at
-            return self._return_at - now
+            self.is_over = True
+            return 0.0
         if self.check_limits(now):
             self.is_over = True
             return 0.0
