@@ -145,6 +145,20 @@ async def test_the_page_names_a_silent_host_and_shows_a_lapse_once(gossip_networ
 
 @pytest.mark.long
 @pytest.mark.sockets
+async def test_the_page_says_how_to_end_a_wait_for_silent_hosts(gossip_network, browser):  # noqa: F811 - the imported fixture
+    async with gossip_network.clusters(*"abcde") as members:
+        for member in members:
+            member.add_singleton("report", trio.sleep_forever)
+        await gossip_network.run_for(15)
+        gossip_network.partition(["a", "b"], ["c", "d", "e"])
+        await gossip_network.run_for(30)
+        async with open_page(browser, members[0]) as page:
+            await page.shows("is waiting for hosts: this member does not run 'report'", "#trouble")
+            await page.shows("trio-gossip forget c d e", "#jobs")
+
+
+@pytest.mark.long
+@pytest.mark.sockets
 async def test_the_page_names_a_peer_without_the_quorum(gossip_network, browser):  # noqa: F811 - the imported fixture
     async with gossip_network.cluster("a", quorum="a") as a, gossip_network.cluster("b") as b:
         await b.join([a.local.address])

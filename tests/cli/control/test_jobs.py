@@ -106,6 +106,15 @@ def test_only_a_job_with_a_runner_is_scheduled_and_a_removed_one_is_not_overdue(
     assert ("jobs forget" in lines[-1]) == ("unoffered" in summary)
 
 
+def test_the_reason_of_a_wait_is_printed_once_and_on_one_line():
+    reason = "hosts are silent. End the wait with: trio-gossip forget b c"
+    waiting = RUNNING | {"state": "waiting", "wait_reason": reason, "wait_until": NIGHT}
+    lines = list(_lines({"jobs": [waiting, waiting, RUNNING]}, width=40))
+    assert [line for line in lines if "forget" in line] == [f"Jobs wait, because {reason}"]
+    assert sum("waits until" in line for line in lines) == 2
+    assert "wait" not in "".join(_lines({"jobs": [RUNNING]}))
+
+
 @pytest.mark.parametrize("width", [40, 80, 100, 120])
 def test_the_list_fits_the_terminal_and_loses_nothing(width):
     pod = "shop-web-7d9c5b6f48-x2k4q-4711"

@@ -154,7 +154,8 @@ async def test_a_failed_member_is_listed_explained_and_forgotten():
         assert "is active" in await output_of("forget", b, *ours, code=1)
         assert await output_of("forget", "...-c", *ours) == f"{c} was forgotten by 2 members\n"
         assert c not in await output_of("members", "--control", b)
-        assert "no member that responded lists" in await output_of("forget", c, *ours, code=1)
+        several = await output_of("forget", c, "unknown", *ours, code=1)
+        assert several.count("no member that responded lists") == 2
 
 
 @pytest.mark.long

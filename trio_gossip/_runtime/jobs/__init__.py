@@ -3,7 +3,7 @@
 ``calls.py`` calls a job's function when its duty says so, in a task or a thread (``function.py``,
 ``threads.py``). With many jobs, the calls wait in line (``pace.py``). ``ranking.py`` ranks the
 owners of a key, and ``_process/executor_work.py`` finds the threads that a cancelled job has left
-running. ``waiting.py`` reports a wait for silent hosts.
+running. ``waiting.py`` reports a wait for silent hosts, and ``forgotten.py`` ends it on request.
 
 ``writes.py`` delivers the writes of a job that moves, and ``once_writes.py`` those of a once-only
 job.

@@ -99,7 +99,8 @@ def statuses(board: Board, config: Config) -> list[JobStatus]:
         until = now + wait.until - trio_now
         for name, status in found.items():
             if is_held_up(board, name, wait):
-                found[name] = attrs.evolve(status, wait_reason=reason, wait_until=until)
+                # Only a silent member can still be listed as a runner, and it may be down.
+                found[name] = attrs.evolve(status, runners={}, wait_reason=reason, wait_until=until)
     return list(found.values())
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import shlex
 from typing import TYPE_CHECKING, Final
 
@@ -25,8 +24,6 @@ HOSTS_NAMED_MAX: Final = 8
 
 MEMBERS_NAMED_MAX: Final = 32
 """Maximum number of members in the command that a message advises."""
-
-_CHECK_SECONDS: Final = 0.5
 
 
 def describe_wait(wait: Wait, now: float) -> str:
@@ -71,8 +68,6 @@ class WaitReport:
     def __init__(self, host: DriverHost, board: Board) -> None:
         self._host = host
         self._board = board
-        self._next_check = math.inf
-        """When to look for jobs that are held up, or ``inf`` if there is no wait."""
         self._announced: Wait | None = None
         """The latest state of the wait, once it has been logged."""
 
@@ -83,15 +78,10 @@ class WaitReport:
             self._end(now)
         elif self._announced is not None:
             self._announced = wait
-        elif self._next_check == math.inf:
-            # A runner goes on for this long, so a shorter silence stops no job.
-            self._next_check = now + self._board.lease
-        elif now >= self._next_check:
-            self._next_check = now + _CHECK_SECONDS
-            if text := self._describe(wait, now):
-                self._announced = wait
-                self._host.bump("job_waiting")
-                logger.warning("%s", text)
+        elif text := self._describe(wait, now):
+            self._announced = wait
+            self._host.bump("job_waiting")
+            logger.warning("%s", text)
 
     def describe(self) -> str:
         """Return the advice for the trouble, or an empty string."""
@@ -107,8 +97,8 @@ class WaitReport:
             job.spec.key
             for job in self._board.jobs.values()
             if job.calls
-            and matches(engine.local.meta, job.spec.tag)
             and is_held_up(self._board, job.name, wait)
+            and matches(engine.local.meta, job.spec.tag)
         ]
         if not keys:
             return ""
@@ -117,7 +107,6 @@ class WaitReport:
     def _end(self, now: float) -> None:
         wait = self._announced
         self._announced = None
-        self._next_check = math.inf
         if wait is None or self._host.engine.is_leaving:
             return
         if now >= wait.until:
