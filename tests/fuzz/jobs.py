@@ -10,7 +10,7 @@ from trio_gossip.services._jobs.job import JobSpec
 from trio_gossip.services._jobs.record import TOKEN_MAX, JobRecord, Mark, PeriodStage, RunOutcome
 from trio_gossip.services._jobs.schedule import Every
 from trio_gossip.services._jobs.service import Jobs
-from trio_gossip.services._jobs.wire import Period, Row, encode, parse_untrusted
+from trio_gossip.services._jobs.wire import Absentee, Outvoted, Period, Row, encode, parse_untrusted
 from trio_gossip.services.base import RequestRefusedError
 
 PAUSES = (0.0, 0.1, 5.0, 60.0)
@@ -26,8 +26,11 @@ def _cluster():
     """Return three boards that have agreed on the runners of all jobs."""
     world = Boards("me", "a", "b")
     for board in world.boards.values():
+        board.count_hosts(300.0, lambda _: False)
         for spec in SPECS[:-1]:
             board.offer(spec, world.now)
+    for name, view in world.views.items():
+        world.show(name, view)
     world.offer(SPECS[-1], *world.boards)
     world.exchange(rounds=4)
     return world
@@ -106,6 +109,9 @@ def job_seeds():
     yield "datagram", step(0, world.message("a", "me"))
     yield "stream", step(16, world.message("a", "me"))
     yield "relay", step(0, world.message("a", "b"))
+    message = parse_untrusted(world.message("a", "me"))
+    waits = [Outvoted(seconds, (Absentee("far", "c"),)) for seconds in (100, 0)]
+    yield "wait", b"".join(step(4, encode(attrs.evolve(message, outvoted=wait))) for wait in waits)
     yield "records", step(33, b"".join(bytes((3, flags, 0x93)) for flags in range(5))) + step(45)
     for flags in (0, 3, 7, 15, 31, 47, 67, 195):
         entries = b"".join(bytes((job, flags, 200)) for job in range(len(SPECS)))

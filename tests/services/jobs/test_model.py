@@ -3,7 +3,9 @@
 import pytest
 
 from tests.services.jobs.model.builds import Build
-from tests.services.jobs.model.history import History
+from tests.services.jobs.model.history import WORKERS, History
+from tests.services.jobs.model.program import WAIT_SECONDS
+from trio_gossip.services._jobs.hosts import Hosts
 from trio_gossip.services._jobs.tables import PeerOutbox, Tables
 
 pytestmark = pytest.mark.long
@@ -21,9 +23,26 @@ def test_every_promise_and_its_opposite_holds(gossip_seed, previous):
 
 
 def test_a_run_that_a_pause_has_delayed_keeps_its_old_token():
-    history = History(1798884250486, Build())
-    assert dict(history.play().faults) == {}
-    tokens = [run.token for run in history.ledger.runs[history.works[2]]]
+    history = History(0, Build())
+    world, tick = history.world, history.works[2]
+    world.loss = 0.0
+    world.run_for(25)
+    runner = world.processes[history.runner(tick)]
+    function = runner.program.function
+
+    def pause_before_the_first_step(work, *arguments):
+        if work is tick:
+            runner.program.function = function
+            runner.pause()
+            yield 0
+        return (yield from function(work, *arguments))
+
+    runner.program.function = pause_before_the_first_step
+    world.run_for(35)
+    runner.resume()
+    world.run_for(25)
+    assert dict(history.ledger.faults) == {}
+    tokens = [run.token for run in history.ledger.runs[tick]]
     assert tokens != sorted(tokens)
 
 
@@ -49,6 +68,38 @@ def test_a_job_leaves_a_member_that_needs_relays_once_and_returns_afterwards(see
     history.calm()
     assert dict(history.ledger.faults) == {}
     assert [run.process.name == owner for run in history.ledger.runs[work]] == [True, False, True]
+
+
+def with_a_runner_cut_off(seed, seconds):
+    """Return a history in which a runner and an agent are cut off, and that runner's name."""
+    history = History(seed, Build())
+    history.world.run_for(25)
+    runner = history.runner(history.works[0])
+    history.cut_off([runner, "a1"], seconds)
+    return history, runner
+
+
+def hosts_of_runs(history):
+    return {run.process.name for run in history.ledger.active(history.works[0])}
+
+
+@pytest.mark.history(4)
+def test_only_the_larger_side_of_a_split_runs_a_job(gossip_seed):
+    history, runner = with_a_runner_cut_off(gossip_seed, 30)
+    assert dict(history.ledger.faults) == {}
+    (successor,) = hosts_of_runs(history)
+    assert successor in set(WORKERS) - {runner}
+
+
+def test_the_smaller_side_of_a_split_resumes_in_the_end():
+    history, runner = with_a_runner_cut_off(0, WAIT_SECONDS + 40)
+    assert runner in hosts_of_runs(history)
+
+
+def test_the_model_notices_a_smaller_side_that_does_not_stop(monkeypatch):
+    monkeypatch.setattr(Hosts, "stops", lambda self, job: False)
+    history, _ = with_a_runner_cut_off(0, 30)
+    assert "two runners" in history.ledger.faults
 
 
 def test_the_model_notices_members_that_send_no_records(monkeypatch):

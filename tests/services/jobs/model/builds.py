@@ -29,6 +29,7 @@ class Build:
                 del sys.path[0]
                 _unload()
                 sys.modules.update(ours)
+        self.counts_hosts = hasattr(self.Board, "count_hosts")
         self._member = cache(self._make_member)
 
     @classmethod

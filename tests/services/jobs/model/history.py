@@ -16,7 +16,7 @@ import attrs
 from tests.services.jobs.model.builds import Build
 from tests.services.jobs.model.calls import CallingProgram
 from tests.services.jobs.model.ledger import FAULTS, Ledger, Work
-from tests.services.jobs.model.program import PATIENCE
+from tests.services.jobs.model.program import PATIENCE, WAIT_SECONDS
 from tests.services.jobs.model.world import Process, World
 from trio_gossip.services._jobs.wire import job_name
 
@@ -246,11 +246,25 @@ class History:
         names, size = self.shuffled(), self.rng.choice([1, 2])
         links = [(one, other) for one in names[:size] for other in names[size:]]
         back = [link[::-1] for link in links]
-        self._set_links(self.rng.choice([links, back, links + back]))
-        seconds = self.rng.uniform(1, 40)
-        self.ledger.splits.append((self.world.now, self.world.now + seconds))
-        self.world.run_for(seconds)
+        cuts = self.rng.choice([links, back, links + back])
+        self._split_for(cuts, self.rng.uniform(1, 40))
         self._set_links()
+
+    def cut_off(self, names, seconds):
+        """Cut some members off in both directions, and leave them so."""
+        others = [name for name in self.world.processes if name not in names]
+        links = [(one, other) for one in names for other in others]
+        self._split_for(links + [link[::-1] for link in links], seconds)
+
+    def _split_for(self, cuts, seconds):
+        world = self.world
+        self._set_links(cuts)
+        interval = world.now, world.now + seconds
+        self.ledger.splits.append(interval)
+        all_count = all(each.build.counts_hosts for each in world.processes.values())
+        if all_count and seconds < WAIT_SECONDS:
+            self.ledger.counted_splits.append(interval)
+        world.run_for(seconds)
 
     def detour(self, name, seconds):
         """Let a worker reach the other members only through one agent."""
@@ -277,7 +291,10 @@ class History:
         if self.world.ahead[name] > 0:
             self.ledger.jumped_ahead_at = self.world.now
         self.rest(1, 25)
+        error = abs(self.world.ahead[name])
         self.world.ahead[name], self.ledger.corrected_at[name] = 0.0, self.world.now
+        if error < 3600:  # a schedule waits for a clock that has jumped back by so little
+            self.world.run_for(error)
         for _ in range(self.rng.choice([0, 0, 3])):
             self.deploy()
 

@@ -63,6 +63,7 @@ class Ledger:
     Attributes:
         faults: The descriptions of each kind of fault.
         splits: The intervals in which some members could not reach each other, even indirectly.
+        counted_splits: Those of them in which each side could count its hosts.
         crashed_at: The times at which processes crashed.
         corrected_at: The time at which each host's wrong clock was last corrected.
         jumped_ahead_at: The time at which a clock was last set ahead.
@@ -73,6 +74,7 @@ class Ledger:
         self.runs, self.missed = defaultdict(list), defaultdict(list)
         self.faults, self.totals = defaultdict(list), Counter()
         self.splits, self.crashed_at, self.corrected_at, self.waiting = [], {}, {}, set()
+        self.counted_splits = []
         self._right_clock, self._triggers = set(), []
         self.jumped_ahead_at = math.inf
 
@@ -85,6 +87,13 @@ class Ledger:
         return not work.majority_of and any(
             start <= time <= end + RESOLVED_SECONDS for start, end in self.splits for time in times
         )
+
+    def may_overlap(self, work, time):
+        """Return whether a partition excuses two runners at once."""
+        is_counted = any(
+            start <= time <= end + RESOLVED_SECONDS for start, end in self.counted_splits
+        )
+        return self.is_split(work, time) and not is_counted
 
     def active(self, work):
         return [run for run in self.runs[work] if run.outcome is None]
@@ -100,7 +109,7 @@ class Ledger:
             is_kept = work.period_us or work.is_once  # a hung member gives up its endless jobs
             was_hung = other.process.is_hung or run.began < other.process.unhung_at + 1
             is_paused |= was_hung and not is_kept
-            if other.process is run.process or not (is_paused or self.is_split(work, run.began)):
+            if other.process is run.process or not (is_paused or self.may_overlap(work, run.began)):
                 self.fault("two runners", f"{who} and on {other.process.name}")
         if run.token < (earlier[-1].token if earlier else 0) and not self._has_just_woken(run):
             self.fault("token fell", who)

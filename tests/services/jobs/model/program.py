@@ -7,6 +7,7 @@ from tests.services.jobs.model.ledger import Run
 
 LEASE, RETRY = 4.0, 0.2
 SLOW_SECONDS, PATIENCE = 3.0, 30.0
+WAIT_SECONDS = 10 * PATIENCE
 
 
 class Program:
@@ -16,6 +17,8 @@ class Program:
         self.process, self.ledger = process, ledger
         self.world, self.build = process.world, process.build
         self.board = self.build.Board(process.name, LEASE, process.wall_us, self.notify)
+        if self.build.counts_hosts:
+            self.board.count_hosts(WAIT_SECONDS, process.host_responds)
         self.service = self.build.Jobs(self.board, lambda: self.world.now, RETRY, lambda: None)
         self.service.attach(process)
         self.runs = {}
@@ -32,6 +35,11 @@ class Program:
         )
         if self.service.is_used:
             self.wake()
+
+    def member_failed(self, member, *, has_ended):
+        """Take the news that a member has failed although its host responds."""
+        if self.build.counts_hosts:
+            self.board.note_response(member, self.process.now, has_ended=has_ended)
 
     def wake(self):
         self.service.call(None, 0)

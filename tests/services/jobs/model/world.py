@@ -160,6 +160,7 @@ class Process:
                 self._missed_since.pop(other, None)
         self.suspects.clear()
         self.is_isolated = False
+        responding = []
         for other in [each for each in self.view.values() if each not in group]:
             missed = world.now - self._missed_since.setdefault(other, world.now)
             if len(group) == 1 and len(before[0]) > 2:
@@ -169,6 +170,8 @@ class Process:
                 other not in each.view.values() for each in group
             )
             if is_known_gone or missed >= (STALLED_SECONDS if other.is_paused else SILENT_SECONDS):
+                if is_known_gone or self.host_responds(other.name):
+                    responding.append(other)
                 del self.view[other.name]
             elif missed >= SUSPECT_SECONDS:
                 self.suspects.add(other)
@@ -176,6 +179,13 @@ class Process:
         self._missed_since = {k: v for k, v in self._missed_since.items() if k in members}
         if before != (self.view, self.suspects, self.is_isolated):
             self.program.members_changed()
+        for other in responding:
+            self.program.member_failed(self.member(other), has_ended=not other.is_alive)
+
+    def host_responds(self, name):
+        """Return whether a member is paused or has ended, and its host can be reached."""
+        other = self.view[name]
+        return (other.is_paused or not other.is_alive) and self.world.connects(self.name, name)
 
     def member(self, other):
         return self.build.member(other, is_suspect=other in self.suspects)

@@ -1,0 +1,94 @@
+"""With default settings, a job runs on one side of a partition, and ordinary life stops none."""
+
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+pytestmark = pytest.mark.long
+
+
+class Runs:
+    """A singleton's function, which records who runs it and whether two ever did at once."""
+
+    def __init__(self):
+        self.active, self.starts, self.have_overlapped = set(), 0, False
+
+    async def __call__(self, name):
+        self.have_overlapped |= bool(self.active)
+        self.starts += 1
+        self.active.add(name)
+        try:
+            await trio.sleep_forever()
+        finally:
+            self.active.remove(name)
+
+    def add_to(self, *members, **options):
+        for member in members:
+            member.add_singleton("job", self, member.local.name, **options)
+
+
+@asynccontextmanager
+async def running(network, names, **options):
+    """Yield the runs of a singleton, its runner and the other members."""
+    runs = Runs()
+    async with network.clusters(*names) as members:
+        runs.add_to(*members, **options)
+        await network.run_for(15)
+        (runner,) = runs.active
+        yield runs, runner, [name for name in names if name != runner]
+
+
+@pytest.mark.parametrize(("hosts", "companions"), [(3, 0), (12, 1)])
+async def test_the_small_side_stops_before_the_large_one_starts(gossip_network, hosts, companions):
+    names = [f"m{number}" for number in range(hosts)]
+    async with running(gossip_network, names) as (runs, runner, others):
+        large = others[companions:]
+        gossip_network.partition([runner, *others[:companions]], large)
+        await gossip_network.run_for(15)
+        (successor,) = runs.active
+        assert successor in large
+        assert not runs.have_overlapped
+
+
+async def test_a_short_outage_does_not_stop_a_job(gossip_network):
+    async with running(gossip_network, "abc") as (runs, runner, _):
+        starts = runs.starts
+        with gossip_network.isolate(runner):
+            await gossip_network.run_for(2)
+        await gossip_network.run_for(15)
+        assert (runs.active, runs.starts) == ({runner}, starts)
+
+
+async def test_a_job_with_a_majority_of_one_runs_on_both_sides(gossip_network):
+    async with running(gossip_network, "abc", majority_of=1) as (runs, runner, _):
+        gossip_network.isolate(runner)
+        await gossip_network.run_for(15)
+        assert runner in runs.active
+        assert len(runs.active) == 2
+
+
+async def test_the_only_survivor_of_crashes_does_not_wait(gossip_network):
+    async with running(gossip_network, "abc") as (runs, runner, (other, survivor)):
+        await gossip_network.crash(runner)
+        await gossip_network.crash(other)
+        await gossip_network.run_for(15)
+        assert runs.active == {survivor}
+
+
+async def test_a_wait_ends_with_the_split_although_its_hosts_were_replaced(gossip_network):
+    runs = Runs()
+    async with gossip_network.clusters(*"abc") as (a, b, c):
+        runs.add_to(a, b, c)
+        await gossip_network.run_for(15)
+        split = gossip_network.isolate("c")
+        await gossip_network.run_for(40)
+        async with gossip_network.cluster("d", join="a") as d:
+            await a.leave()
+            await b.leave()
+            await gossip_network.run_for(15)
+            assert not runs.active
+            split.end()
+            await d.join(["c"])
+            await gossip_network.run_for(5)
+            assert runs.active == {"c"}
