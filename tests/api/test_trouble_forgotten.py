@@ -24,6 +24,7 @@ class Node:
             config=SimpleNamespace(name="a", wire=wire),
             check_running=trio.lowlevel.checkpoint,
             engine=SimpleNamespace(members=lambda: members),
+            jobs=SimpleNamespace(forgotten=SimpleNamespace(awaited=set, unreachable=set)),
             history=SimpleNamespace(forget=self._unlist),
             rpc_server=SimpleNamespace(add=self._add_handler),
             rpc_client=SimpleNamespace(ask=self._ask),

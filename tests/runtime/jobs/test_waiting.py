@@ -85,6 +85,16 @@ async def test_only_the_smaller_side_reports_its_wait_and_does_so_once(gossip_ne
 
 
 @pytest.mark.long
+async def test_a_short_outage_is_not_reported_as_a_wait(gossip_network, caplog):
+    async with with_a_singleton(gossip_network, "abc") as (_, b, _):
+        with gossip_network.isolate("b"), trio.fail_after(60):
+            while b.jobs()[0].wait_reason is None:
+                await gossip_network.run_for(0.1)
+        await gossip_network.run_for(30)
+        assert count(caplog, BEGUN) == 0
+
+
+@pytest.mark.long
 async def test_a_wait_that_reaches_its_limit_warns_of_two_runners(gossip_network, caplog):
     async with with_a_singleton(gossip_network, "abc") as (a, _, _):
         gossip_network.isolate("a")

@@ -42,6 +42,15 @@ class Forgotten:
         # The wait can end before the operator has forgotten all members that its warning names.
         return self._silent() if self._hidden else set()
 
+    def unreachable(self) -> set[str]:
+        """Return the awaited members that ``forget`` need not call.
+
+        The engine of a small side is isolated now and then, although a few members still respond.
+        """
+        members = self._host.engine.members()
+        suspects = {member.name for member in members if member.state is MemberState.SUSPECT}
+        return self.awaited() & suspects.union(self._hidden, self._late())
+
     def add(self, name: str) -> bool:
         """Stop waiting for a member, and return whether it was silent or awaited.
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from trio_gossip._util.logs import get_logger
+from trio_gossip.services._jobs.hosts import Side
 from trio_gossip.services._jobs.job import matches
 from trio_gossip.services._jobs.wire import DONE, RUNS
 from trio_gossip.services._state.lineage import list_keys
@@ -78,6 +79,8 @@ class WaitReport:
             self._end(now)
         elif self._announced is not None:
             self._announced = wait
+        elif self._board.hosts.side is Side.OUTVOTED:
+            return  # this may be a short outage, which stops no job
         elif text := self._describe(wait, now):
             self._announced = wait
             self._host.bump("job_waiting")
