@@ -8,12 +8,13 @@ from trio_gossip._process import gil
 from trio_gossip._runtime import drain
 from trio_gossip.engine._detector import probe_round, suspicion, tracker
 from trio_gossip.services._finding import first_join
-from trio_gossip.services._jobs import job
+from trio_gossip.services._jobs import hosts, job
 
 MACHINES = {
     drain: [*drain.DrainState],
     first_join: [*first_join.StartStage],
     gil: [*gil.GilState],
+    hosts: [*hosts.Side],
     job: [*job.JobPhase],
     probe_round: [*probe_round.RoundStep, *probe_round.RoundOutcome],
     tracker: [*suspicion.SuspicionStage],

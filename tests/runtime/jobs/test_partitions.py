@@ -92,3 +92,17 @@ async def test_a_wait_ends_with_the_split_although_its_hosts_were_replaced(gossi
             await d.join(["c"])
             await gossip_network.run_for(5)
             assert runs.active == {"c"}
+
+
+async def test_killed_pods_do_not_count_although_their_addresses_vanish(gossip_network):
+    names = [f"m{number}" for number in range(20)]
+    async with running(gossip_network, names) as (runs, runner, others):
+        survivors, killed = others[:2], [runner, *others[2:]]
+        for name in killed:
+            await gossip_network.crash(name)
+        await gossip_network.run_for(0.2)
+        for name in killed:
+            gossip_network.isolate(name)
+        await gossip_network.run_for(60)
+        (successor,) = runs.active
+        assert successor in survivors
