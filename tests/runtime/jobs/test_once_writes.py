@@ -1,10 +1,12 @@
 """The writes of a once-only job: ``run_once`` returns with them, or raises."""
 
 from contextlib import suppress
+from functools import partial
 
 import pytest
 import trio
 
+from tests.runtime.jobs.probes import readiness_of
 from trio_gossip import ClusterStoppedError, UnconfirmedError
 
 pytestmark = pytest.mark.long
@@ -15,6 +17,12 @@ WRITTEN = (SCHEMA, b"token")
 
 def read(member):
     return member.shared.get("schema"), member.expiring("tokens", ttl=3600).get("admin")
+
+
+def add_ballast(member):
+    """Make a fetch take longer than the news of a success."""
+    for number in range(200):
+        member.shared.set(f"ballast/{number}", SCHEMA)
 
 
 class Writer:
@@ -39,6 +47,12 @@ class Writer:
         with suppress(ClusterStoppedError):
             await member.run_once("job", self.migrate, member)
             self.found.append(read(member))
+
+    async def call_once_known(self, member):
+        with trio.fail_after(200):
+            while not any(job.is_done for job in member.jobs()):
+                await trio.sleep(0.01)
+        await self.call(member)
 
     async def call_on_all(self, members):
         with trio.fail_after(200):
@@ -148,8 +162,7 @@ async def test_a_member_that_cannot_fetch_the_writes_raises_and_saves_no_success
         gossip_network.cluster("b", store="gossip.db") as b,
     ):
         await writer.call(a)
-        for number in range(200):  # so that the fetch takes longer than the news
-            a.shared.set(f"ballast/{number}", SCHEMA)
+        add_ballast(a)
         gossip_network.set_faults(latency=(0.03, 0.05))
         nursery.start_soon(b.join, ["a"])
         while not any(job.is_done for job in b.jobs()):
@@ -183,4 +196,95 @@ async def test_a_saved_success_returns_without_a_quorum(gossip_network):
         await writer.call_on_all([b])
         assert not b.is_ready
     assert writer.found == [WRITTEN] * 3
+    assert len(writer.runners) == 1
+
+
+def watch_readiness(members):
+    """Return a list that gets the name of each member that stops being ready."""
+    unready = []
+
+    def check(member):
+        if not member.is_ready:
+            unready.append(member.local.name)
+
+    for member in members:
+        readiness_of(member).listeners.append(partial(check, member))
+    return unready
+
+
+async def write_nothing():
+    pass
+
+
+@pytest.mark.parametrize("is_joined", [False, True], ids=["it joins", "it is joined"])
+async def test_an_older_cluster_fetches_the_writes_of_a_member_that_has_worked_alone(
+    gossip_network, nursery, is_joined
+):
+    writer = Writer()
+    async with gossip_network.clusters("a", "b") as (a, b):
+        a.shared.set("colour", b"blue")
+        await gossip_network.run_for(20)
+        async with gossip_network.cluster("c") as c:
+            add_ballast(c)
+            await writer.call(c)
+            gossip_network.set_faults(latency=(0.03, 0.05))
+            nursery.start_soon(*((a.join, ["c"]) if is_joined else (c.join, ["a"])))
+            async with trio.open_nursery() as calls:
+                calls.start_soon(writer.call_once_known, a)
+                calls.start_soon(writer.call_once_known, b)
+    assert writer.found == [WRITTEN] * 3
+    assert writer.runners == [c]
+
+
+async def test_a_member_that_was_suspected_before_the_run_stays_ready(gossip_network):
+    async with gossip_network.clusters(*"abc") as members:
+        with gossip_network.pause("c"):
+            await gossip_network.run_for(20)
+        await gossip_network.run_for(20)
+        unready = watch_readiness(members)
+        await members[0].run_once("job", write_nothing)
+        await members[2].run_once("job", write_nothing)
+        assert unready == []
+
+
+async def test_a_newcomer_stays_ready_when_it_hears_of_an_earlier_success(gossip_network):
+    async with gossip_network.clusters("a", "b") as (a, _):
+        await a.run_once("job", write_nothing)
+        gossip_network.set_faults(latency=(0.01, 0.03))
+        await gossip_network.run_for(1)
+        async with gossip_network.cluster("c", join=["a"]) as c:
+            await c.wait_ready()
+            unready = watch_readiness([c])
+            await c.run_once("job", write_nothing)
+            assert unready == []
+
+
+async def test_a_first_use_of_expiring_maps_is_no_reason_to_need_the_runner(gossip_network):
+    writer = Writer()
+    async with gossip_network.clusters("a", "b") as (a, b):
+        await writer.call(a)
+        await gossip_network.crash(a)
+        await writer.call(b)
+    assert writer.found == [WRITTEN] * 2
+
+
+async def test_a_member_that_restarts_first_with_an_older_store_fetches_the_writes(
+    gossip_network, nursery
+):
+    writer = Writer()
+    async with gossip_network.clusters("a", "b", store="gossip.db") as (a, b):
+        a.shared.set("colour", b"blue")
+        await gossip_network.run_for(5)
+        await b.leave()
+        await gossip_network.crash(b)
+        add_ballast(a)
+        await writer.call(a)
+        await gossip_network.crash(a)
+        b = await gossip_network.restart("b", join=())
+        await gossip_network.run_for(10)
+        a = await gossip_network.restart("a", join=())
+        gossip_network.set_faults(latency=(0.03, 0.05))
+        nursery.start_soon(a.join, ["b"])
+        await writer.call_once_known(b)
+    assert writer.found == [WRITTEN] * 2
     assert len(writer.runners) == 1

@@ -58,7 +58,7 @@ class Member(ScriptedHost):
         super().__init__(*peers)
         self.planes = [Plane(), Plane()]
         self.has_history = False
-        self.catch_up = CatchUp(self, self.planes, self, lambda: None)
+        self.catch_up = CatchUp(self, self.planes, self, lambda: None, lambda: None)
         self.catch_up.on_started(self.now)
 
     def is_blank(self):

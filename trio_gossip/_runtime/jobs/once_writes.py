@@ -1,10 +1,12 @@
 """The writes of a once-only job, which every member must have before its ``run_once`` returns.
 
-The runner has them confirmed before it publishes the success. So a member that hears of a success
-has the writes, with four exceptions, in which it fetches them first:
+The runner has them confirmed by all members that it lists before it publishes the success. So a
+member that has followed the run has the writes when it hears of the success. It fetches them first
+in these cases:
 
-* It is new, and still fetching the cluster's keys.
-* It has been suspected, so the runner may have taken it for failed, and left it out.
+* It has not followed the run from its start: it came late, was suspected, or was in another
+  cluster.
+* It is fetching the cluster's keys anyway.
 * The success is marked as unconfirmed. The function has done its work, so it is not run again.
 * The news comes from a member of 0.18, whose runners publish a success first.
 """
@@ -12,6 +14,7 @@ has the writes, with four exceptions, in which it fetches them first:
 from __future__ import annotations
 
 from contextlib import suppress
+from enum import Enum, auto
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -23,6 +26,7 @@ from trio_gossip._runtime.readiness import Hold
 from trio_gossip.codec._services import release_of
 from trio_gossip.services._confirm.gaps import Gap, Reason, Verdict, explain
 from trio_gossip.services._jobs.record import NO_FAILURE, Failure
+from trio_gossip.services._state.catch_up import INTRODUCTION_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -30,7 +34,8 @@ if TYPE_CHECKING:
     from trio_gossip._model.members import Member
     from trio_gossip._runtime.host import DriverHost
     from trio_gossip._runtime.readiness import Readiness
-    from trio_gossip.services._jobs.record import JobRecord
+    from trio_gossip.services._jobs.board import Board
+    from trio_gossip.services._jobs.record import JobRecord, Start
 
 FETCH_PATIENCES: Final = 10
 """Time for which ``run_once`` waits while its member fetches the function's writes, as a multiple
@@ -90,11 +95,23 @@ def _mark(gaps: list[Gap]) -> Failure:
     return Failure.of(UnconfirmedError(explain(gaps))) if gaps else NO_FAILURE
 
 
+class _Supply(Enum):
+    """What has become of the latest fetch of the cluster's keys."""
+
+    SOUND = auto()
+    """Nothing has gone wrong, so the keys are here when the member has caught up."""
+    INTERRUPTED = auto()
+    """The member has lost contact with its peers."""
+    GIVEN_UP = auto()
+    """No peer has delivered the keys in time."""
+
+
 class OnceFetch:
     """The side of every other member: it fetches the writes of a success if it may lack them.
 
     Args:
         host: The driver.
+        board: Holds the jobs' records and the peers' claims.
         readiness: Tells when a fetch is over.
         catch_up: Starts a fetch from some peers, or else from any.
 
@@ -105,43 +122,78 @@ class OnceFetch:
     """
 
     def __init__(
-        self, host: DriverHost, readiness: Readiness, catch_up: Callable[[frozenset[str]], None]
+        self,
+        host: DriverHost,
+        board: Board,
+        readiness: Readiness,
+        catch_up: Callable[[frozenset[str]], None],
     ) -> None:
         self._host = host
+        self._claimants = board.tables.claimants
+        self._started_us = board.wall_us()
         self._readiness = readiness
         self._catch_up = catch_up
         self.unfetched: set[bytes] = set()
         self.on_fetched: Callable[[set[bytes]], None] = lambda _: None
+        self._followed: dict[bytes, tuple[Start, float]] = {}
+        """The start of each run that this member follows, and the member's last refutation then."""
         self._witnesses: set[str] = set()
-        """The peers that have told of those successes, and have yet to be fetched from."""
-        self._refutations = 0
-        """The number of accusations that this member had refuted when it last had reason to fetch.
-        """
+        """The peers that have told of unfetched successes, and have yet to be fetched from."""
+        self._supply = _Supply.SOUND
         self._ended: trio.Event | None = None
         """The end of the fetch that is under way."""
-        self._must_ask_again = False
-        """Whether the last fetch has ended without a peer's keys."""
         self._has_lost_peer = False
         """Whether a peer has failed during the fetch. One that leaves hands its keys over."""
         self._contact = trio.lowlevel.ParkingLot()
+        board.tables.on_success = self._hear
+        board.records.on_change.append(self._follow)
+        board.records.on_drop.append(self._stop_following)
 
-    def hear(self, peer: Member, name: bytes, record: JobRecord) -> None:
+    def _follow(self, name: bytes, record: JobRecord) -> None:
+        """Note a run whose runner lists this member. Only the runner itself sends its claim."""
+        if record.is_done or not self._claimants.get(name):
+            self._stop_following(name, record)
+        elif name not in self._followed or self._followed[name][0] != record.start:
+            self._followed[name] = (record.start, self._host.engine.refuted_at)
+
+    def _stop_following(self, name: bytes, _record: JobRecord) -> None:
+        self._followed.pop(name, None)
+
+    def _hear(self, peer: Member, name: bytes, record: JobRecord) -> None:
         """Note a success that a peer has just told of."""
-        refutations = self._count("refuted")
-        is_unconfirmed = bool(record.result.error) or release_of(peer) == "0.18"
-        if is_unconfirmed or refutations > self._refutations:
-            self._refutations = refutations
+        # A member that the runner has taken for failed comes back only by refuting that.
+        is_followed = self._followed.get(name) == (record.start, self._host.engine.refuted_at)
+        is_included = is_followed or self._came_with_join(peer, record)
+        is_confirmed = not record.result.error and release_of(peer) != "0.18"
+        if not (is_included and is_confirmed):
             self._witnesses.add(peer.name)
         elif not (self._is_behind() or self.unfetched):
             return
         self.unfetched.add(name)
         self._start()
 
+    def _came_with_join(self, peer: Member, record: JobRecord) -> bool:
+        """Return whether a success is in the past of the cluster that this member has just joined.
+
+        The join has brought its writes, and a second fetch would only make the member unready.
+        """
+        seconds = self._readiness.established_seconds
+        if seconds is None or seconds >= INTRODUCTION_SECONDS or self._is_behind():
+            return False
+        # Of two members that meet, only the one that started later fetches the other's keys.
+        is_newcomer = peer.life <= self._host.engine.local.life
+        return is_newcomer and record.start.at + record.result.duration <= self._started_us
+
     def contact_changed(self, *, has_peer_failed: bool = False) -> None:
         """Let a fetch go on that waits for a peer."""
         if has_peer_failed:
             self._has_lost_peer = True
         self._contact.unpark_all()
+
+    def give_up(self) -> None:
+        """Note that the member goes on with its own copy of the state."""
+        if self.unfetched:
+            self._supply = _Supply.GIVEN_UP
 
     def end(self) -> None:
         """Wake the waiting calls, so that they notice that the member has stopped."""
@@ -174,27 +226,31 @@ class OnceFetch:
 
     async def _fetch(self, ended: trio.Event) -> None:
         """Fetch until no witness is left, or until the state service gives up on all peers."""
-        while not self._host.stopped:
+        while self.unfetched and not self._host.stopped:
             while self._is_cut_off():
                 await self._contact.park()
             witnesses = frozenset(self._witnesses)
             self._witnesses.clear()
-            timeouts = self._count("state_wait_timeout")
-            if witnesses or self._must_ask_again:
-                self._catch_up(witnesses)
-            await self._readiness.wait_while(self._is_behind)
-            has_timed_out = self._count("state_wait_timeout") > timeouts
-            self._must_ask_again = has_timed_out or self._is_cut_off() or self._is_behind()
-            if not (self._must_ask_again or self._witnesses):
+            supply = await self._fetch_from(witnesses)
+            if supply is _Supply.SOUND and not self._witnesses:
                 fetched = self.unfetched
                 self.unfetched = set()
                 self.on_fetched(fetched)
-                break
             # If the link to a witness is cut, the other peers have had the time to get its keys.
-            if has_timed_out and not witnesses:
+            elif supply is _Supply.GIVEN_UP and not witnesses:
                 break
         self._ended = None
         ended.set()
+
+    async def _fetch_from(self, witnesses: frozenset[str]) -> _Supply:
+        """Catch up with some peers. Without any, a sound fetch that is under way is enough."""
+        if witnesses or self._supply is not _Supply.SOUND:
+            self._supply = _Supply.SOUND
+            self._catch_up(witnesses)
+        await self._readiness.wait_while(self._is_behind)
+        if self._supply is _Supply.SOUND and (self._is_cut_off() or self._host.stopped):
+            self._supply = _Supply.INTERRUPTED
+        return self._supply
 
     def _is_behind(self) -> bool:
         return self._readiness.is_fetching or Hold.JOINING in self._readiness
@@ -202,6 +258,3 @@ class OnceFetch:
     def _is_cut_off(self) -> bool:
         engine = self._host.engine
         return engine.is_isolated or (self._has_lost_peer and engine.active <= 1)
-
-    def _count(self, counter: str) -> int:
-        return self._host.engine.statistics().counters.get(counter, 0)
