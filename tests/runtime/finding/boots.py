@@ -63,6 +63,12 @@ class Service:
         self._endpoints.append(host)
         self._site.network.virtual_address(self.address, *self._endpoints)
 
+    def unlist_pods(self):
+        """Stop listing the pods, as when they fail a readiness probe, and return their hosts."""
+        hosts, self._endpoints = self._endpoints, []
+        self._site.network.virtual_address(self.address, EMPTY_HOST)
+        return hosts
+
     async def start_pods(self, hosts, **options):
         """Start and list one pod after the other, and return their workers."""
         workers = []
@@ -89,8 +95,8 @@ async def boot_pod(site, service, host, rng, timing):
 def offer_more_jobs(site, migration_seconds, worker):
     work = site.ledger.work
     worker.member.add_every("report", 2, work, Kind.PERIODIC, worker.name, 0.5)
-    migration = "migration", work, Kind.ONCE, worker.name, migration_seconds
-    site.network.start_soon(worker.name, worker.member.run_once, *migration)
+    migration = worker.member, "migration", migration_seconds
+    site.network.start_soon(worker.name, site.ledger.run_once, *migration)
 
 
 async def boot_together(network, choice, *, timing=None, has_all_jobs=False):
@@ -126,6 +132,31 @@ async def boot_together(network, choice, *, timing=None, has_all_jobs=False):
             )
         assert [each.trouble for each in site.workers] == [None] * pods
     return site.ledger
+
+
+async def boot_apart(network):
+    """Boot two pods, and a third while the Service lists none, and return their ledger."""
+    async with open_site(network) as site:
+        site.on_ready = partial(offer_more_jobs, site, 1)
+        service = Service(site)
+        await service.start_pods(["10.9.1.1", "10.9.1.2"])
+        unlisted = service.unlist_pods()
+        site.network.add_host("10.9.1.3")
+        await site.start("10.9.1.3", join=[service.address])
+        assert await until(lambda: len(site.runners) == 2, QUIET_AFTER)
+        await trio.sleep(5)
+        for host in unlisted:
+            service.list_pod(host)
+        assert await until(lambda: is_whole(site.workers), QUIET_AFTER)
+        await trio.sleep(5)
+    return site.ledger
+
+
+def play_apart(seed):
+    """Play a boot in which two groups are certain to run all jobs."""
+    network = GossipNetwork(seed)
+    let_clocks_drift(network)
+    return network.run(boot_apart, network)
 
 
 def play(seed):

@@ -35,6 +35,7 @@ class Call:
 
     Attributes:
         began_wall_us: The start of a periodic call by its host's wall clock, in microseconds.
+        delivered: When ``run_once`` ended on the member whose call has succeeded.
     """
 
     key: str
@@ -45,6 +46,12 @@ class Call:
     ended: float = math.inf
     has_succeeded: bool = False
     began_wall_us: int | None = None
+    delivered: float | None = None
+
+    @property
+    def run_ended(self):
+        """Return the end of the run, which for a once-only job includes delivering its writes."""
+        return self.ended if self.delivered is None else self.delivered
 
 
 class Line(NamedTuple):
@@ -94,6 +101,17 @@ class JobLedger:
         """Be the function of a job that takes so long."""
         with self.calling(kind, member):
             await trio.sleep(seconds)
+
+    async def run_once(self, member, key, seconds, **options):
+        """Offer a once-only job that takes so long."""
+        name = member.local.name
+        earlier = len(self.calls)
+        try:
+            await member.run_once(key, self.work, Kind.ONCE, name, seconds, **options)
+        finally:
+            for call in self.calls[earlier:]:
+                if (call.key, call.member) == (key, name) and call.has_succeeded:
+                    call.delivered = trio.current_time()
 
     def note_stop(self, member, *, is_crash):
         """Record that a process is about to be killed, or told to leave."""

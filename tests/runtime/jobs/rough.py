@@ -1,8 +1,10 @@
 """Short random histories in which partitions, pauses and crashes make jobs run twice.
 
-``python -m tests.runtime.jobs.rough FIRST COUNT`` counts the repeats and reports of many seeds.
+``python -m tests.runtime.jobs.rough FIRST COUNT [MAJORITY_OF]`` counts the repeats and reports of
+many seeds. A short partition doubles all jobs only with a ``MAJORITY_OF`` of 1.
 """
 
+import math
 import random
 import sys
 
@@ -23,10 +25,15 @@ class RoughHistory:
     """Four members with a singleton, two periodic jobs and two once-only jobs, and one fault.
 
     One once-only job starts shortly before the fault, and the other during it.
+
+    Args:
+        network: The network.
+        majority_of: The option of all jobs. With 1, both sides of a partition run them at once.
     """
 
-    def __init__(self, network):
+    def __init__(self, network, majority_of):
         self.network = network
+        self.options = {"majority_of": majority_of}
         self.rng = random.Random(network.seed)
         self.ledger = JobLedger(network)
         self.migrations = {"early": trio.Event(), "late": trio.Event()}
@@ -34,20 +41,21 @@ class RoughHistory:
 
     async def program(self, name):
         work = self.ledger.work
+        options = self.options
         async with (
             open_member(join=[f"{seed}:7946" for seed in NAMES]) as member,
             trio.open_nursery() as nursery,
         ):
-            member.add_singleton("singleton", work, Kind.SINGLETON, name, float("inf"))
-            member.add_every("brief", 3, work, Kind.PERIODIC, name, 0.2)
-            member.add_every("lengthy", 10, work, Kind.PERIODIC, name, 7)
+            member.add_singleton("singleton", work, Kind.SINGLETON, name, math.inf, **options)
+            member.add_every("brief", 3, work, Kind.PERIODIC, name, 0.2, **options)
+            member.add_every("lengthy", 10, work, Kind.PERIODIC, name, 7, **options)
             for key in self.migrations:
-                nursery.start_soon(self._migrate, member, name, key)
+                nursery.start_soon(self._migrate, member, key)
             await trio.sleep_forever()
 
-    async def _migrate(self, member, name, key):
+    async def _migrate(self, member, key):
         await self.migrations[key].wait()
-        await member.run_once(key, self.ledger.work, Kind.ONCE, name, self.seconds[key])
+        await self.ledger.run_once(member, key, self.seconds[key], **self.options)
 
     async def rest(self, least, most):
         await self.network.run_for(self.rng.uniform(least, most))
@@ -62,7 +70,7 @@ class RoughHistory:
         """Return a member that is running a job, because only then does a fault matter."""
         now = trio.current_time()
         busy = [call.member for call in self.ledger.calls if call.ended > now]
-        return self.rng.choice(busy)
+        return self.rng.choice(busy or NAMES)  # in a partition, all jobs may be moving
 
     def split(self):
         order = self.rng.sample(NAMES, len(NAMES))
@@ -77,6 +85,11 @@ class RoughHistory:
     async def partition(self):
         with self.split():
             await self.endure()
+
+    async def partition_for(self, seconds):
+        with self.split():
+            self.migrations["late"].set()
+            await self.network.run_for(seconds)
 
     async def isolation(self):
         with self.network.isolate(self.pick_victim()):
@@ -108,29 +121,35 @@ class RoughHistory:
             await self.network.restart(name)
             await self.rest(1, 3)
 
-    async def play(self, fault):
+    async def play(self, fault, *arguments):
         async with self.network.programs(self.program, *NAMES):
             await self.rest(7, 17)
             self.migrations["early"].set()
             await self.rest(0, 3)
-            await getattr(self, fault)()
+            await getattr(self, fault)(*arguments)
             await self.network.wait_agreed(within=MEETING_SECONDS)
             await self.network.run_for(13)  # the longest run ends
 
 
-def play(seed):
-    """Play one history, with the fault that its seed selects, and return its ledger."""
+def play_fault(seed, fault, *arguments, majority_of=None):
+    """Play one history, given the name and the arguments of its fault, and return its ledger."""
     network = GossipNetwork(seed)
     let_clocks_drift(network)
 
     async def main():
-        history = RoughHistory(network)
+        history = RoughHistory(network, majority_of)
         with history.ledger.listening():
-            await history.play(FAULTS[seed % len(FAULTS)])
+            await history.play(fault, *arguments)
         return history.ledger
 
     return network.run(main)
 
 
+def play(seed, majority_of=None):
+    """Play one history, with the fault that its seed selects, and return its ledger."""
+    return play_fault(seed, FAULTS[seed % len(FAULTS)], majority_of=majority_of)
+
+
 if __name__ == "__main__":
-    print_figures(play, *map(int, sys.argv[1:]))
+    first, count, *majority = map(int, sys.argv[1:])
+    print_figures(lambda seed: play(seed, *majority), first, count)

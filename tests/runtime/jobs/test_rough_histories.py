@@ -1,46 +1,75 @@
 """Histories of jobs and of start-up report each job that has run twice, and no other."""
 
+from functools import partial
+
 import pytest
+import trio
 
 from tests.runtime.finding import boots, histories
 from tests.runtime.jobs import rough
-from tests.runtime.jobs.ledger import Kind, let_clocks_drift
-from tests.runtime.jobs.verdicts import Gap, Verdict
-from tests.tiers import first_in_ci
+from tests.runtime.jobs.ledger import JobLedger, Kind, let_clocks_drift
+from tests.runtime.jobs.verdicts import PATIENCE, Verdict
 from trio_gossip.services._jobs import repeats
+from trio_gossip.services._jobs.hosts import OUTVOTED_PATIENCES
 from trio_gossip.services._jobs.repeats import Repeat, RunWatch
 
-SPLIT_BOOTS = (34, 26, 79)
-"""Seeds with which pods run all their jobs in two groups."""
-
-SPLIT_START = 5
-"""A seed with which a history of start-up has two runners."""
-
-UNPROVEN_PERIODS = (
-    (1799106232518, Gap.ENDED_UNAWARE),
-    (1799108057458, Gap.NEXT_ANNOUNCED),
-    (1799106718436, Gap.ENDED_UNAWARE),
-    (1799107302143, Gap.NEXT_ANNOUNCED),
-    (1799107910848, Gap.NEXT_ANNOUNCED),
-    (1799108672608, Gap.NEXT_ANNOUNCED),
-)
-"""Seeds with which a partition ends just as the proof of a doubled period is lost."""
-
-SAME_DRIFT = 1799118183093
-"""A seed with which the clocks of a period's two runners drift alike."""
+CUTS = ("partition", "isolation", "crash_in_partition")
+WAIT_SECONDS = OUTVOTED_PATIENCES * PATIENCE
 
 
 def reported_kinds(verdict):
     return {repeat.first.kind for repeat in verdict.repeats if verdict.is_reported(repeat)}
 
 
-@pytest.mark.parametrize("fault", rough.FAULTS)
+def play_split(seed):
+    """Play a partition in which both sides are certain to run all jobs."""
+    return rough.play_fault(seed, "partition_for", 40, majority_of=1)
+
+
+@pytest.mark.parametrize("fault", [*CUTS, "pause"])
 @pytest.mark.history(8, quick=0)
-def test_a_rough_history_reports_what_has_run_twice_and_nothing_else(gossip_seed, fault):
-    verdict = Verdict(rough.play(len(rough.FAULTS) * gossip_seed + rough.FAULTS.index(fault)))
+def test_jobs_that_never_wait_report_what_has_run_twice_and_nothing_else(gossip_seed, fault):
+    Verdict(rough.play_fault(gossip_seed, fault, majority_of=1)).check()
+
+
+@pytest.mark.history(8, quick=0)
+def test_a_pause_reports_what_has_run_twice_and_nothing_else(gossip_seed):
+    Verdict(rough.play_fault(gossip_seed, "pause")).check()
+
+
+@pytest.mark.parametrize("fault", ["crash", "deploy"])
+@pytest.mark.history(8, quick=0)
+def test_a_crash_or_a_deploy_repeats_nothing(gossip_seed, fault):
+    verdict = Verdict(rough.play_fault(gossip_seed, fault))
     verdict.check()
-    if fault in ("crash", "deploy"):
-        assert verdict.repeats == []
+    assert verdict.repeats == []
+
+
+@pytest.mark.parametrize("fault", CUTS)
+@pytest.mark.history(8, quick=0)
+def test_a_short_partition_repeats_only_a_once_only_run_that_it_has_hidden(gossip_seed, fault):
+    """The majority cannot tell a run that succeeds out of its sight from one that has crashed."""
+    verdict = Verdict(rough.play_fault(gossip_seed, fault))
+    verdict.check()
+    for first, second in verdict.repeats:
+        assert first.key == "early"
+        assert first.ended <= second.began
+
+
+@pytest.mark.history(2, quick=0)
+def test_both_sides_of_a_partition_run_the_jobs_that_never_wait(gossip_seed):
+    verdict = Verdict(play_split(gossip_seed))
+    verdict.check()
+    assert {repeat.first.kind for repeat in verdict.repeats} == set(Kind)
+
+
+@pytest.mark.long
+def test_a_long_partition_doubles_the_jobs_after_the_wait_and_is_reported():
+    verdict = Verdict(rough.play_fault(0, "partition_for", WAIT_SECONDS + 40))
+    verdict.check()
+    doubled = [repeat for repeat in verdict.repeats if repeat.first.key != "early"]
+    assert {repeat.first.kind for repeat in doubled} == set(Kind)
+    assert min(repeat.second.began for repeat in doubled) > WAIT_SECONDS
 
 
 @pytest.mark.history(16, quick=0)
@@ -51,37 +80,32 @@ def test_a_boot_behind_a_service_reports_what_has_run_twice_and_nothing_else(gos
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("pinned_seed", first_in_ci(2, SPLIT_BOOTS))
-def test_groups_that_boot_apart_report_each_kind_of_job(pinned_seed):
-    verdict = Verdict(boots.play(pinned_seed))
+def test_groups_that_boot_apart_report_each_kind_of_job():
+    verdict = Verdict(boots.play_apart(0))
     verdict.check()
     assert reported_kinds(verdict) == set(Kind)
 
 
 @pytest.mark.long
-def test_a_partition_that_ends_during_a_late_period_is_reported():
-    verdict = Verdict(rough.play(90))
+async def test_runners_that_meet_during_a_late_period_report_it(gossip_network):
+    ledger = JobLedger(gossip_network)
+    async with gossip_network.cluster("a") as a, gossip_network.cluster("b") as b:
+        for member in (a, b):
+            member.add_every("lengthy", 10, ledger.work, Kind.PERIODIC, member.local.name, 5)
+        await gossip_network.run_for(30)
+        await trio.sleep_until(ledger.calls[-1].began + 9)
+        ledger.calls.clear()
+        with ledger.listening():
+            with gossip_network.pause("b"):
+                await gossip_network.run_for(9)
+            await gossip_network.run_for(3)  # a has begun the next period
+            await a.join(["b:7946"])
+            await gossip_network.run_for(1)
+    verdict = Verdict(ledger)
     verdict.check()
-    (repeat,) = [repeat for repeat in verdict.repeats if repeat.first.key == "lengthy"]
+    (repeat,) = verdict.repeats
     assert repeat.second.began > repeat.first.ended
     assert verdict.is_reported(repeat)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize(("pinned_seed", "gap"), UNPROVEN_PERIODS)
-def test_a_partition_that_ends_between_two_periods_can_leave_no_proof(pinned_seed, gap):
-    verdict = Verdict(rough.play(len(rough.FAULTS) * pinned_seed + rough.FAULTS.index("partition")))
-    verdict.check()
-    unreported = [repeat for repeat in verdict.repeats if not verdict.is_reported(repeat)]
-    assert {verdict.gap_of(repeat) for repeat in unreported} == {gap}
-
-
-@pytest.mark.long
-def test_two_runs_that_begin_in_the_same_microsecond_leave_no_proof():
-    verdict = Verdict(rough.play(len(rough.FAULTS) * SAME_DRIFT + rough.FAULTS.index("partition")))
-    verdict.check()
-    unreported = [repeat for repeat in verdict.repeats if not verdict.is_reported(repeat)]
-    assert {verdict.gap_of(repeat) for repeat in unreported} == {Gap.SAME_START}
 
 
 @pytest.mark.long
@@ -133,12 +157,12 @@ def take_a_standby_for_a_runner(patch):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("plant", [ignore_copies, ignore_rivals])
-@pytest.mark.parametrize(("play", "pinned_seed"), [(rough.play, 12), (boots.play, SPLIT_BOOTS[0])])
-def test_a_history_finds_a_repeat_that_is_not_reported(monkeypatch, plant, play, pinned_seed):
-    Verdict(play(pinned_seed)).check()
+@pytest.mark.parametrize("play", [play_split, boots.play_apart])
+def test_a_history_finds_a_repeat_that_is_not_reported(monkeypatch, plant, play):
+    Verdict(play(0)).check()
     plant(monkeypatch)
     with pytest.raises(AssertionError, match="run twice, but not reported"):
-        Verdict(play(pinned_seed)).check()
+        Verdict(play(0)).check()
 
 
 @pytest.mark.slow
@@ -163,7 +187,9 @@ def test_a_history_finds_a_false_report(monkeypatch, plant, play, pinned_seed):
     ("plant", "promise"), [(ignore_rivals, "untold"), (take_a_standby_for_a_runner, "untrue")]
 )
 def test_a_history_of_start_up_finds_either_mistake(monkeypatch, plant, promise):
-    histories.play(SPLIT_START)
+    # With this seed, a worker starts behind the firewall while another host runs the job.
+    play = partial(histories.play, 3, scenes=("closed_firewall",), steps=1)
+    play()
     plant(monkeypatch)
     with pytest.raises(histories.BrokenPromiseError, match=f"^{promise}:"):
-        histories.play(SPLIT_START)
+        play()

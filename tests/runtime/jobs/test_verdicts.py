@@ -18,8 +18,8 @@ def period(member, start):
     return Call("job", Kind.PERIODIC, member, start, start, start + 1, has_succeeded=True)
 
 
-def migration(member, began, ended, *, has_succeeded=True):
-    return Call("job", Kind.ONCE, member, None, began, ended, has_succeeded)
+def migration(member, began, ended, *, has_succeeded=True, delivered=None):
+    return Call("job", Kind.ONCE, member, None, began, ended, has_succeeded, delivered=delivered)
 
 
 def crash(member, at):
@@ -38,12 +38,14 @@ OVERLAP = singleton("a", 0, 100), singleton("b", 90, 200)
 HANDED_OVER = singleton("a", 0, 100), singleton("b", 90, 100)
 PERIODS = period("a", 10), period("b", 10), period("a", 20)
 OVERTAKEN = period("a", 10), Call("job", Kind.PERIODIC, "b", 10, 16, 23), period("a", 20)
+UNDELIVERED = migration("a", 0, 5, delivered=6), migration("b", 7, 9)
 GAPS = {
     "both still run": ([singleton("a", 0, math.inf), singleton("b", 9, math.inf)], Gap.NOT_MET),
     "one still runs": ([singleton("a", 0, 100), singleton("b", 90, math.inf)], None),
     "a crash ends the overlap": ([*OVERLAP, crash("a", 100)], Gap.RUN_LOST),
     "a crash after the overlap": ([*OVERLAP, crash("b", 200)], None),
     "a crash after a success": ([migration("a", 0, 5), migration("b", 7, 9), crash("a", 6)], None),
+    "a crash before a success is published": ([*UNDELIVERED, crash("a", 6)], Gap.RUN_LOST),
     "a crash before the next period": ([*PERIODS, crash("c", 15)], Gap.SIDE_BEHIND),
     "a crash after the next period": ([*PERIODS, crash("c", 25)], None),
     "a crash in the next period": ([*PERIODS, crash("a", 20.5)], None),
@@ -117,6 +119,13 @@ def test_only_finished_runs_with_the_same_start_may_look_like_one(apart_us, met,
 def test_two_runners_may_be_reported_only_while_one_of_them_runs(at, is_true):
     verdict = judge(*OVERLAP, Line(at, "a", TWO_RUNNERS))
     assert bool(verdict.true_repeat_reports()) == is_true
+    assert bool(verdict.false_reports()) != is_true
+
+
+@pytest.mark.parametrize(("at", "is_true"), [(21, True), (23, False)])
+def test_a_once_only_run_may_report_its_rival_until_its_writes_are_delivered(at, is_true):
+    calls = migration("a", 0, 20, delivered=22), migration("b", 7, 9)
+    verdict = judge(*calls, Line(at, "a", TWO_RUNNERS))
     assert bool(verdict.false_reports()) != is_true
 
 

@@ -132,13 +132,13 @@ class Verdict:
         return not any(self._has_lately_begun(key, line) for key in keys)
 
     def _has_had_two_runners(self, key, line):
-        """Return whether a call that is under way has overlapped or repeated another."""
+        """Return whether a run that is under way has overlapped or repeated another."""
         # Only a run under way can notice its rival, so an old repeat cannot explain a new line.
         begun = [call for call in self._calls[key] if call.began <= line.at]
         return any(
             second.began < first.ended or is_repeat(first, second)
             for first, second in combinations(begun, 2)
-            if line.at <= max(first.ended, second.ended)
+            if line.at <= max(first.run_ended, second.run_ended)
         )
 
     def _is_cut_off(self, key, line, *, by_leave):
@@ -194,7 +194,7 @@ class Verdict:
 
     def _has_ended_with_process(self, call):
         return any(
-            stop.member == call.member and call.began <= stop.at <= call.ended + NEWS_SECONDS
+            stop.member == call.member and call.began <= stop.at <= call.run_ended + NEWS_SECONDS
             for stop in self._ledger.stops
         )
 
