@@ -145,6 +145,14 @@ def test_a_host_that_responds_for_its_suspect_is_not_away():
     assert counter.side is Side.MAJORITY
 
 
+def test_an_isolated_member_that_gives_up_paused_peers_does_not_wait_for_their_hosts():
+    counter = Counter("c", "ab")
+    counter.responding.update("ab")
+    counter.suspect(*"ab")
+    counter.remove(*"ab")  # without a verdict, so no note of a response follows
+    assert counter.side is Side.MAJORITY
+
+
 def test_a_host_that_has_refused_a_connection_may_vanish_afterwards():
     counter = Counter("b", "a")
     counter.tables.peers["a"].link.is_closed = True
@@ -189,6 +197,26 @@ def test_the_wait_ends_when_enough_hosts_return():
     counter.run_for(60)
     counter.join("b")
     assert counter.side is Side.MAJORITY
+
+
+@pytest.mark.parametrize(("pause", "side"), [(1, Side.WAITING), (STABLE, Side.MAJORITY)])
+def test_a_side_that_has_just_regained_a_majority_still_misses_the_other_hosts(pause, side):
+    counter = Counter("a", "bcde")
+    counter.remove(*"cde")
+    counter.run_for(60)
+    counter.join("c")
+    counter.run_for(pause)
+    counter.remove("c")
+    assert counter.side is side
+
+
+def test_a_host_that_returns_late_has_no_vote_although_nothing_was_counted_meanwhile():
+    counter = Counter("c", "ab")
+    counter.remove("a")
+    counter.now += STABLE  # b drops a meanwhile, and wins a tie with c
+    counter.join("a")
+    counter.remove("b")
+    assert counter.side is Side.OUTVOTED
 
 
 def test_hosts_that_join_a_small_side_give_it_no_majority():
@@ -312,6 +340,18 @@ def test_peers_hear_of_a_wait_only_once_the_silence_has_lasted():
     assert counter.report("e") is None
     counter.run_for(10)
     assert counter.report("e") == report(LIMIT - 10, *"abc")
+
+
+@pytest.mark.parametrize(("is_asked", "named"), [(False, "abc"), (True, "abce")])
+def test_an_isolated_member_does_not_name_a_peer_that_responds(is_asked, named):
+    counter = Counter("d", "abce")
+    counter.suspect(*"abc")
+    counter.run_for(10)
+    counter.give_entry("e", RUNNING)
+    if is_asked:
+        counter.tables.peers["e"].link.asked_at = counter.now
+    counter.show(is_isolated=True)
+    assert counter.hosts.wait().members == tuple(named)
 
 
 def told(seconds=100):

@@ -184,7 +184,9 @@ class Process:
 
     def host_responds(self, name):
         """Return whether a member is paused or has ended, and its host can be reached."""
-        other = self.view[name]
+        other = self.view.get(name)
+        if other is None:  # the engine has no evidence of a member that it has removed
+            return False
         return (other.is_paused or not other.is_alive) and self.world.connects(self.name, name)
 
     def member(self, other):
