@@ -10,7 +10,7 @@ from tests.runtime.jobs.probes import Probe
 from trio_gossip import LocalProtocolError, MemberState
 from trio_gossip._api.job_records import job_records
 from trio_gossip._runtime.jobs.waiting import HOSTS_NAMED_MAX, MEMBERS_NAMED_MAX, describe_wait
-from trio_gossip.services._jobs.hosts import Wait
+from trio_gossip.services._jobs.hosts import Side, Wait
 
 KIND = "waiting for hosts"
 BEGUN = "this member does not run 'job', because silent hosts"
@@ -152,9 +152,12 @@ async def test_a_small_side_can_forget_members_that_it_has_not_suspected_yet(gos
         assert sum(member.state is MemberState.ALIVE for member in first.members()) > 3
         for name in names[3:]:
             await first.forget(name)
+        await gossip_network.run_for(1)
+        first.update_tags({"load": "high"})  # a new incarnation, but no sign of the other side
         for _ in range(6):
             await gossip_network.run_for(10)
             assert not any(map(is_troubled, (first, second, third)))
+            assert first._driver.jobs.board.hosts.side is not Side.WAITING
             (runner,) = runners(first)
             assert runner in names[:3]
 

@@ -31,8 +31,8 @@ class Forgotten:
         self._resync = resync
         self._hidden: dict[str, float] = {}
         """The time until which each member stays hidden even if the engine takes it for alive."""
-        self._incarnation = 0
-        """The local member's incarnation when the last member was hidden."""
+        self._refuted_at = -math.inf
+        """The engine's ``refuted_at`` when the last member was hidden."""
 
     def awaited(self) -> set[str]:
         """Return the silent members that can be forgotten, even if they count as active."""
@@ -61,7 +61,7 @@ class Forgotten:
             # The engine may not have probed it yet, so being listed as alive proves nothing.
             until = trio.current_time() + OUTVOTED_PATIENCES * self._host.config.job_patience
             self._hidden[name] = until
-            self._incarnation = self._host.engine.local.incarnation
+            self._refuted_at = self._host.engine.refuted_at
             self._host.nursery.start_soon(self._resync_at, until)
         elif is_known:
             self._hidden.setdefault(name, -math.inf)
@@ -73,7 +73,7 @@ class Forgotten:
         """Return the engine's members for the board. One that responds after all counts again."""
         now = trio.current_time()
         # When a partition heals, this member refutes what the other side has concluded about it.
-        has_healed = self._host.engine.local.incarnation != self._incarnation
+        has_healed = self._host.engine.refuted_at != self._refuted_at
         visible: list[Member] = []
         hidden: dict[str, float] = {}
         for member in self._host.engine.members():

@@ -34,9 +34,9 @@ def describe_wait(wait: Wait, now: float) -> str:
         hosts += f" and {len(wait.hosts) - HOSTS_NAMED_MAX} more"
     command = shlex.join(["trio-gossip", "forget", *wait.members[:MEMBERS_NAMED_MAX]])
     text = (
-        f"silent hosts may be running the jobs: {hosts}. Jobs resume here when those hosts respond,"
-        f" or in {max(0.0, wait.until - now):.0f} s. If they are down, end the wait with"
-        f" cluster.forget() for each of their members, or with: {command}"
+        f"silent hosts may be running the jobs: {hosts}. Jobs resume here when members there"
+        f" respond, or in {max(0.0, wait.until - now):.0f} s. If those members are down, end the"
+        f" wait with cluster.forget() for each of them, or with: {command}"
     )
     if len(wait.members) > MEMBERS_NAMED_MAX:
         text += ' (then "trio-gossip jobs" names further members)'
