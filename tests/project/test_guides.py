@@ -1,4 +1,4 @@
-"""Each program in the manual's guides prints the output that its page shows."""
+"""Each program in the manual's guides prints the output that is recorded beside it."""
 
 import re
 import subprocess
@@ -51,8 +51,7 @@ def test_a_program_that_only_starts_its_loop_names_the_other_one():
         assert (used == {"run"}) == (program in ON_BOTH_LOOPS), program.name
 
 
-def test_every_program_and_output_is_shown_in_a_page():
+def test_a_page_links_to_every_program():
     pages = "".join(page.read_text() for page in project_files(ROOT / "docs", ".md"))
     for output in OUTPUTS:
-        assert f"examples/guides/{output.name}" in pages
         assert f"examples/guides/{output.stem}.py" in pages

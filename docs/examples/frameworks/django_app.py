@@ -5,7 +5,7 @@ from django.core.wsgi import get_wsgi_application
 from django.http import JsonResponse
 from django.urls import path
 
-from trio_gossip import GossipError, start_member
+from trio_gossip import CallTimeoutError, PeerUnreachableError, QuestionRefusedError, start_member
 
 
 def get_cluster():
@@ -16,7 +16,7 @@ def get_cluster():
 def shorten(_request, text):
     try:
         short = get_cluster().ask_any_json("role=worker", "shorten", text, timeout=5)
-    except GossipError:
+    except (QuestionRefusedError, PeerUnreachableError, CallTimeoutError):
         return JsonResponse({"detail": "no worker is available"}, status=503)
     return JsonResponse({"short": short})
 

@@ -4,7 +4,7 @@ from contextlib import asynccontextmanager
 
 from fastapi import FastAPI, HTTPException
 
-from trio_gossip import GossipError, open_member
+from trio_gossip import CallTimeoutError, PeerUnreachableError, QuestionRefusedError, open_member
 
 
 @asynccontextmanager
@@ -22,5 +22,5 @@ async def shorten(text: str):
     cluster = app.state.cluster
     try:
         return {"short": await cluster.ask_any_json("role=worker", "shorten", text, timeout=5)}
-    except GossipError as error:
+    except (QuestionRefusedError, PeerUnreachableError, CallTimeoutError) as error:
         raise HTTPException(503, "no worker is available") from error

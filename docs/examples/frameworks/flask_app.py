@@ -2,7 +2,7 @@
 
 from flask import Flask
 
-from trio_gossip import GossipError, start_member
+from trio_gossip import CallTimeoutError, PeerUnreachableError, QuestionRefusedError, start_member
 
 app = Flask(__name__)
 
@@ -16,5 +16,5 @@ def get_cluster():
 def shorten(text):
     try:
         return {"short": get_cluster().ask_any_json("role=worker", "shorten", text, timeout=5)}
-    except GossipError:
+    except (QuestionRefusedError, PeerUnreachableError, CallTimeoutError):
         return {"detail": "no worker is available"}, 503
