@@ -71,6 +71,8 @@ class FeatureHost:
         self.nursery = nursery
         self.silences = Silences()
         self.observer = None
+        self.handler_wrapper = None
+        self.job_wrapper = None
         self.stopped = False
         self.readiness = Readiness(self)
         self.remarks = []

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from trio_gossip._runtime.observer import Observer
     from trio_gossip._runtime.silences import Silences
     from trio_gossip._runtime.wildcards import WildcardWarnings
+    from trio_gossip._runtime.wrappers import HandlerWrapper, JobWrapper
     from trio_gossip._util.nursery import ProtectedNursery
     from trio_gossip.engine import Engine
     from trio_gossip.engine._service import Service
@@ -25,6 +26,8 @@ class DriverHost(Protocol):
 
     Attributes:
         engine: Built from the features' services, so a feature's constructor cannot use it.
+        handler_wrapper: Set by the test kit, to run around each call of a handler.
+        job_wrapper: Set by the test kit, to run around each offer of a job.
         nursery: Runs the features' tasks, from the first turn until the member stops.
         observer: Set by the test kit, which tells what the program does.
         stopped: Set once the engine may take no further turn.
@@ -35,6 +38,8 @@ class DriverHost(Protocol):
     transport: Transport
     nursery: ProtectedNursery
     observer: Observer | None
+    handler_wrapper: HandlerWrapper | None
+    job_wrapper: JobWrapper | None
     own_thread: ThreadGuard
     silences: Silences
     wildcards: WildcardWarnings

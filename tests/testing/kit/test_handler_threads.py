@@ -255,7 +255,7 @@ def test_a_run_without_threads_is_not_affected(monkeypatch):
         return network.trace.digest()
 
     with_waiting = digest()
-    monkeypatch.setattr(processes, "wait_for_handler_threads", lambda _: None)
+    monkeypatch.setattr(processes, "waiting_for_threads", nullcontext)
     assert digest() == with_waiting
 
 

@@ -19,8 +19,9 @@ through ``anext(iterator, default)`` or an object's ``__await__``.
 from __future__ import annotations
 
 import time
+from contextlib import contextmanager
 from itertools import pairwise
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 import trio
 from trio.testing import MockClock, active_thread_count
@@ -29,7 +30,7 @@ from trio_gossip.testing.kit.loop import POLL_INTERVAL, THREAD_WAIT
 from trio_gossip.testing.kit.trio_tasks import is_put_off
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Generator, Iterator
 
 _WAITING_FOR_THREAD: Final = (
     trio.to_thread.run_sync.__code__,
@@ -78,23 +79,20 @@ class _ClockHolder(trio.abc.Instrument):
 _HOLDER: Final = trio.lowlevel.RunVar[_ClockHolder | None]("clock holder")
 
 
-def wait_for_handler_threads(driver: Any) -> None:
-    """Make the clock wait for the threads of a member's handlers, if it moves only by jumps."""
+@contextmanager
+def waiting_for_threads() -> Generator[None]:
+    """Make the clock wait for the threads of the current handler, if it moves only by jumps."""
     clock = trio.lowlevel.current_clock()
     if not isinstance(clock, MockClock) or clock.rate > 0:
+        yield
         return
-    call_handler = driver.rpc_server.call
-
-    async def call(*args: Any) -> Any:
-        holder = _current_holder()
-        task = trio.lowlevel.current_task()
-        holder.seconds_left[task] = THREAD_WAIT
-        try:
-            return await call_handler(*args)
-        finally:
-            del holder.seconds_left[task]
-
-    driver.rpc_server.call = call
+    holder = _current_holder()
+    task = trio.lowlevel.current_task()
+    holder.seconds_left[task] = THREAD_WAIT
+    try:
+        yield
+    finally:
+        del holder.seconds_left[task]
 
 
 def _current_holder() -> _ClockHolder:

@@ -9,7 +9,6 @@ from __future__ import annotations
 import time
 from contextlib import asynccontextmanager
 from contextvars import ContextVar
-from functools import wraps
 from typing import TYPE_CHECKING, Any, Final, cast
 
 import trio
@@ -23,7 +22,7 @@ from trio_gossip.testing.kit.wire import Gate
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable
 
-    from trio_gossip.services._jobs.job import JobSpec
+    from trio_gossip._runtime.wrappers import Work
 
 _GATE: Final[ContextVar[Gate | None]] = ContextVar("gate", default=None)
 
@@ -101,7 +100,7 @@ def is_put_off(task: trio.lowlevel.Task) -> bool:
     return gate is not None and task in gate.stopped_tasks
 
 
-async def _stop_while_shut(gate: Gate) -> None:
+async def stop_while_shut(gate: Gate) -> None:
     """Make the current task and its nurseries stop while a gate is shut, also if it is shut now."""
     task = trio.lowlevel.current_task()
     trio.lowlevel.add_instrument(_TREE_PAUSER)
@@ -110,24 +109,6 @@ async def _stop_while_shut(gate: Gate) -> None:
         task.coro = cast("Any", _PausableTree(task, gate, task))
     if gate.is_shut:
         await trio.lowlevel.checkpoint()
-
-
-def pause_handlers_and_jobs(driver: Any, gate: Gate) -> None:
-    """Make a member's handlers and added jobs stop with it. Those of a program do so anyway."""
-    call_handler = driver.rpc_server.call
-    serve_job = driver.jobs.serve
-
-    async def call(*args: Any) -> Any:
-        await _stop_while_shut(gate)
-        return await call_handler(*args)
-
-    async def serve(spec: JobSpec, function: object) -> Any:
-        if spec.is_added:  # any other job is offered in a task of the test, which has to go on
-            await _stop_while_shut(gate)
-        return await serve_job(spec, function)
-
-    driver.rpc_server.call = call
-    driver.jobs.serve = serve
 
 
 class TrioTasks(Tasks):
@@ -202,38 +183,30 @@ class _Offering(CoroutineProxy[Any]):
         raise StopIteration
 
 
-def ending_at_kill(
-    serve: Callable[..., Awaitable[Any]], gate: Gate, nursery: trio.Nursery
-) -> Callable[..., Awaitable[Any]]:
-    """Wrap a member's function that offers a job, so that a task in that call dies with the member.
+async def offer_until_killed(offer: Work, gate: Gate, nursery: trio.Nursery) -> Any:
+    """Offer a job, so that the current task dies with the member.
 
     In reality that task would be part of the killed process. The call still raises
     ``ClusterStoppedError``, but if the task does not catch it, only that task ends.
 
     Args:
-        serve: The function.
+        offer: Offers the job.
         gate: The gate of the member's process.
         nursery: The member's block. The test itself runs around it, and must not end silently.
     """
-
-    @wraps(serve)
-    async def offer(*args: Any) -> Any:
-        task = trio.lowlevel.current_task()
-        coroutine: Any = task.coro
-        was_dead = gate.is_dead
-        if was_dead or _encloses(task, nursery):
-            return await serve(*args)
-        if not isinstance(coroutine, _Offering):
-            coroutine = cast("Any", _Offering(task))
-            task.coro = coroutine
-        try:
-            return await serve(*args)
-        except ClusterStoppedError as error:
-            if gate.is_dead:
-                coroutine.kills.append(error)
-            raise
-
-    return offer
+    task = trio.lowlevel.current_task()
+    coroutine: Any = task.coro
+    if gate.is_dead or _encloses(task, nursery):
+        return await offer()
+    if not isinstance(coroutine, _Offering):
+        coroutine = cast("Any", _Offering(task))
+        task.coro = coroutine
+    try:
+        return await offer()
+    except ClusterStoppedError as error:
+        if gate.is_dead:
+            coroutine.kills.append(error)
+        raise
 
 
 @asynccontextmanager
