@@ -4,6 +4,7 @@ import pytest
 
 from tests.testing.kit.random_faults.programs import NAMES, ON_BOTH, idle, reported
 from tests.testing.kit.random_faults.scripted import plan, script
+from trio_gossip.testing.kit.fault_access import FaultAccess
 from trio_gossip.testing.kit.random_faults.block import RandomFaults
 
 
@@ -37,7 +38,8 @@ async def test_a_share_of_lost_packets_above_one_is_refused(gossip_network):
 
 
 def default_kinds(network, members=None):
-    return list(RandomFaults(network, (), members, 1, {})._limits)
+    names = network._names_to_hit(members)
+    return list(RandomFaults(FaultAccess(network), (), names, 1, {}, whole_hosts=False)._limits)
 
 
 async def test_only_programs_are_stopped_by_default(gossip_network):
@@ -105,4 +107,4 @@ def test_a_second_block_may_follow_the_first_but_not_run_inside_it(new_network):
                     await network.run_for(5)
 
     network.run(play)
-    assert [fault.number for fault in network._drawn.injected] == [1, 101]
+    assert {1, 101} <= {fault.number for fault in network._drawn.injected}

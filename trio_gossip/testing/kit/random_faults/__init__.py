@@ -6,8 +6,10 @@ strikes.
 
 The others act, in trio, also for a test on asyncio. ``block`` takes one plan after another to its
 moment. ``effects`` does to the network what the plan says. ``outages`` knows whom a fault may hit,
-and follows each victim until the members have recovered.
+and follows each victim until the members have recovered. They know the network only by the
+protocols in ``interface``.
 
 Most bugs need a fault within a few milliseconds, such as between a write and its answer, or two
-faults on one process. Faults at random times hardly ever give either.
+faults on one process. Faults at random times hardly ever give either. Others need something that is
+held up and then carries on, such as a process whose lock expires, or an answer that comes late.
 """

@@ -4,10 +4,9 @@ A fault that a replay leaves out goes through the same steps, without its effect
 and its victims, so that the later faults come much as they did.
 """
 
-# pyright: reportPrivateUsage=false
-
 from __future__ import annotations
 
+import math
 import random
 from contextlib import ExitStack, asynccontextmanager, contextmanager
 from typing import TYPE_CHECKING, Final, NamedTuple, cast
@@ -17,7 +16,8 @@ import trio
 
 from trio_gossip._runtime.exceptions import raise_unwrapped
 from trio_gossip.testing.kit.drawn_faults import DrawnFault
-from trio_gossip.testing.kit.members import AGREEMENT, POLL_SECONDS, _as_list
+from trio_gossip.testing.kit.members import AGREEMENT, POLL_SECONDS
+from trio_gossip.testing.kit.programs import Phase
 from trio_gossip.testing.kit.random_faults.aiming import (
     ROUTINE_SECONDS,
     Aim,
@@ -25,9 +25,8 @@ from trio_gossip.testing.kit.random_faults.aiming import (
     Shape,
     shape_of,
 )
-from trio_gossip.testing.kit.random_faults.effects import Stop, disturb, holding_traffic
+from trio_gossip.testing.kit.random_faults.effects import disturb
 from trio_gossip.testing.kit.random_faults.kinds import (
-    OF_HOSTS,
     OF_LINKS,
     STOPS,
     USUAL,
@@ -37,12 +36,11 @@ from trio_gossip.testing.kit.random_faults.outages import Outage, Outages
 from trio_gossip.testing.kit.random_faults.plans import DELAYS, Relation, draw_plans
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Callable, Generator, Iterable, Mapping
+    from collections.abc import AsyncGenerator, Callable, Generator, Mapping
 
-    from trio_gossip.testing.kit.faults import Place
+    from trio_gossip.testing.kit.random_faults.interface import Network, Stop
     from trio_gossip.testing.kit.random_faults.kinds import FaultKind
     from trio_gossip.testing.kit.random_faults.plans import Plan
-    from trio_gossip.testing.kit.supervisor import ProgramNetwork
 
 REST_SECONDS: Final = 1.0
 """Maximum seconds from when a fault could strike until it is due. Without a rest, a busy program
@@ -55,6 +53,9 @@ INSTANT: Final = 1e-6
 FIRST_FAULT_SECONDS: Final = REST_SECONDS + ROUTINE_SECONDS + DELAYS[1]
 """Maximum seconds from the start of a block to its first fault."""
 
+_OWN_LINES: Final = ("start", "ready", "warning")
+"""The kinds of line that the faults themselves cause, whatever the program does."""
+
 
 class _Line(NamedTuple):
     """A line of the story that a fault has taken."""
@@ -64,25 +65,36 @@ class _Line(NamedTuple):
 
 
 class RandomFaults:
-    """The faults of one block. The arguments are those of ``GossipNetwork.random_faults``."""
+    """The faults of one block. The arguments are those of ``GossipNetwork.random_faults``.
+
+    ``members`` has the names of the members to hit, or is None for all programs.
+    """
 
     def __init__(
         self,
-        network: ProgramNetwork,
+        network: Network,
         kinds: tuple[FaultKind, ...],
-        members: Place | Iterable[Place] | None,
+        members: list[str] | None,
         at_once: int,
         up_to: Mapping[FaultKind, float],
+        *,
+        whole_hosts: bool,
     ) -> None:
         if not (isinstance(cast("object", at_once), int) and at_once >= 1):
             raise ValueError(f"at_once must be an integer of 1 or more, not {at_once!r}")
         self._network = network
         self._at_once = at_once
-        self._outages = Outages(network, _names(network, members), at_once)
+        self._outages = Outages(network, members, at_once, whole_hosts=whole_hosts)
         self._limits = _limits(network, self._outages.members, kinds, up_to)
         self._routine = Routine()
         self._offer: Callable[[_Line, Shape], None] | None = None
         """Gets each line and its shape, for the fault that waits for its moment."""
+        self._is_blind = True
+        """Whether the programs have told no line at all."""
+        self._heard_at = -math.inf
+        """When a serving program has last told a line."""
+        self._is_silent = False
+        """Whether a fault has waited without any such line. The next ones then do not wait."""
         self._last: Outage | None = None
         self._drawing = trio.CancelScope()
         self._finishing = trio.Event()
@@ -90,25 +102,20 @@ class RandomFaults:
     @asynccontextmanager
     async def running(self) -> AsyncGenerator[None]:
         """Inject faults during a block. Without :meth:`finish`, nothing is restarted at its end."""
-        drawn = self._network._drawn
+        drawn = self._network.drawn
         if drawn.is_drawing:
             raise RuntimeError("another block of random_faults() is running: use one at a time")
         drawn.is_drawing = True
-        story = self._network._story
-        story.listener = self._hear
-        calendar = self._network._calendar
-        calendar.has_random_fault = self._outages.is_any_in_force
         try:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._inject_faults, nursery)
-                yield
-                nursery.cancel_scope.cancel()
+            with self._network.watching(self._hear, self._outages.is_any_in_force):
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(self._inject_faults, nursery)
+                    yield
+                    nursery.cancel_scope.cancel()
         except BaseExceptionGroup as group:
             raise_unwrapped(group)
         finally:
             drawn.is_drawing = False
-            story.listener = None
-            calendar.has_random_fault = lambda: False
 
     async def finish(self) -> None:
         """End all faults, and wait until the members have recovered."""
@@ -120,6 +127,8 @@ class RandomFaults:
                 f" nothing: let its workload last {FIRST_FAULT_SECONDS:g} virtual seconds or more,"
                 " while its members are serving"
             )
+        if self._is_blind:
+            self._network.drawn.has_blind_block = True
         self._finishing.set()
         for outage in self._outages.open.copy():
             await outage.ended.wait()
@@ -138,15 +147,20 @@ class RandomFaults:
 
     def _hear(self, kind: str, member: str, sentence: str) -> None:
         if member in self._outages.members:
-            shape = shape_of(kind, sentence, self._network._processes)
             now = trio.current_time()
+            if kind not in _OWN_LINES:
+                self._is_blind = False
+                if self._network.phase(member) is Phase.SERVING:
+                    self._heard_at = now
+                    self._is_silent = False
+            shape = shape_of(kind, sentence, self._network.members())
             self._routine.advance(now)
             if self._offer is not None:
                 self._offer(_Line(member, sentence), shape)
             self._routine.add(shape, now)
 
     async def _inject_faults(self, nursery: trio.Nursery) -> None:
-        drawn = self._network._drawn
+        drawn = self._network.drawn
         with self._drawing:
             for plan in draw_plans(self._network.seed, drawn.count, self._limits, self._at_once):
                 drawn.count = plan.number
@@ -158,6 +172,7 @@ class RandomFaults:
             await _poll(lambda: not self._outages.open)
             self._routine.resume(trio.current_time())
         rng = random.Random(f"{plan.seed} victims")
+        # What a member sends with its line is held back until the fault has started.
         with ExitStack() as held:
             line = await self._wait_for_line(plan, held)
             if line is None:
@@ -170,7 +185,7 @@ class RandomFaults:
                 when = f"{plan.delay:g} s after" if plan.delay else "as"
                 moment = f"{when} {line.member} {line.sentence}"
             if victim is not None:
-                self._strike(plan, self._add_victims(plan, victim, rng), moment, held, nursery)
+                self._strike(plan, self._add_victims(plan, victim, rng), moment, nursery)
 
     def _targets(self, plan: Plan) -> list[str]:
         """Return the members that a fault could hit now."""
@@ -191,66 +206,74 @@ class RandomFaults:
                 taken = line
                 self._offer = None
                 scope.cancel()
-                if not plan.delay and self._network._drawn.is_selected(plan.number):
-                    held.enter_context(holding_traffic(self._network, line.member))
+                if not plan.delay and self._network.drawn.is_selected(plan.number):
+                    held.enter_context(self._network.hold_traffic(line.member))
 
         with trio.CancelScope() as scope:
             self._offer = offer
             try:
-                latest = await self._wait_until_possible(plan)
-                await trio.sleep_until(latest - ROUTINE_SECONDS)
-                aim.is_due = True
-                await trio.sleep_until(latest)
+                await self._let_time_run_out(plan, aim)
             finally:
                 self._offer = None
         return taken
 
-    async def _wait_until_possible(self, plan: Plan) -> float:
-        """Wait until a fault could strike, and return when it does so if no line suits it."""
+    async def _let_time_run_out(self, plan: Plan, aim: Aim) -> None:
+        """Make a fault due in its time, and return when it has to strike without a line."""
         last = self._last
         if last is not None and plan.relation is not Relation.AFTER:
             now = trio.current_time()
             if self._targets(plan) and now < last.until:
-                return now + plan.lateness * (last.until - now)
+                latest = now + plan.lateness * (last.until - now)
+                await trio.sleep_until(latest - ROUTINE_SECONDS)
+                aim.is_due = True
+                await trio.sleep_until(latest)
+                return
             await last.ended.wait()
-        return trio.current_time() + plan.lateness * REST_SECONDS + ROUTINE_SECONDS
+        await trio.sleep(plan.lateness * REST_SECONDS)
+        aim.is_due = True
+        if not self._is_silent:
+            began = trio.current_time()
+            await trio.sleep(ROUTINE_SECONDS)
+            self._is_silent = self._heard_at < began
 
     def _add_victims(self, plan: Plan, first: str, rng: random.Random) -> list[str]:
+        """Return the victims of a fault: as many members or whole hosts as its plan has."""
+        outages = self._outages
         victims = [first]
-        others = [name for name in self._outages.members if name != first]
+        units = {outages.unit_of(first)}
+        others = [name for name in outages.members if name != first]
         for name in rng.sample(others, len(others)):
-            if len(victims) < plan.victims and self._outages.may_hit(name, plan.kind, victims):
+            unit = outages.unit_of(name)
+            is_wanted = unit in units or len(units) < plan.victims
+            if is_wanted and outages.may_hit(name, plan.kind, victims):
                 victims.append(name)
+                units.add(unit)
         return victims
 
     # -- seeing a fault through ---------------------------------------------------------
 
-    def _strike(
-        self, plan: Plan, victims: list[str], moment: str, held: ExitStack, nursery: trio.Nursery
-    ) -> None:
-        """Start a fault. ``held`` releases the traffic that was held back for it, if any."""
+    def _strike(self, plan: Plan, victims: list[str], moment: str, nursery: trio.Nursery) -> None:
+        """Start a fault at once, and leave the rest to a task."""
         network = self._network
-        outage = Outage(plan.kind, victims, network.now + plan.seconds)
+        now = trio.current_time()
+        outage = Outage(plan.kind, victims, now + plan.seconds)
         self._outages.add(outage)
         self._last = outage
-        self._routine.suspend(network.now)
+        self._routine.suspend(now)
+
         undo = ExitStack()
-        stops: list[Stop] = []
-        if network._drawn.is_selected(plan.number):
-            if plan.kind in STOPS:
-                stops = [Stop(network, name) for name in victims]
-            if plan.kind == "crash":
-                undo.push(held.pop_all())  # what the process was about to send dies with it
-            elif plan.kind not in OF_HOSTS:
-                held.close()  # or `pause` would take the member for paused, and record nothing
+        stops: dict[str, Stop] = {}
+        if network.drawn.is_selected(plan.number):
             action = disturb(network, plan, victims, undo)
             undo.enter_context(self._recording(plan, action, moment))
+            if plan.kind in STOPS:
+                stops = {name: network.prepare_stop(name) for name in victims}
         nursery.start_soon(self._see_through, plan, outage, stops, undo)
 
     @contextmanager
     def _recording(self, plan: Plan, action: str, moment: str) -> Generator[None]:
         """Add a fault to the report, and correct its duration if :meth:`finish` cuts it short."""
-        injected = self._network._drawn.injected
+        injected = self._network.drawn.injected
         index = len(injected)
         began = trio.current_time()
         injected.append(DrawnFault(plan.number, began, f"{action} for {plan.seconds:g} s", moment))
@@ -260,23 +283,23 @@ class RandomFaults:
             injected[index] = attrs.evolve(injected[index], action=text)
 
     async def _see_through(
-        self, plan: Plan, outage: Outage, stops: list[Stop], undo: ExitStack
+        self, plan: Plan, outage: Outage, stops: dict[str, Stop], undo: ExitStack
     ) -> None:
         """Let a fault last, end it, and wait for the recovery."""
         with undo:
             async with trio.open_nursery() as nursery:
-                for stop in stops:
+                for stop in stops.values():
                     nursery.start_soon(stop.crash if plan.kind == "crash" else stop.terminate)
             with trio.move_on_after(plan.seconds):
                 await self._finishing.wait()
 
         async with trio.open_nursery() as nursery:
-            for stop in stops:
+            for stop in stops.values():
                 nursery.start_soon(stop.restart)
         outage.ended.set()
-        for stop in stops:
+        for name in stops:
             # The story has no line before the member opens, but the program may have a window.
-            self._hear("start", stop.name, "starts")
+            self._hear("start", name, "starts")
 
         await _poll(lambda: self._what_lacks(outage) is None)
         self._outages.open.remove(outage)
@@ -285,15 +308,8 @@ class RandomFaults:
         return self._outages.what_lacks(outage, is_last_wait=self._finishing.is_set())
 
 
-def _names(network: ProgramNetwork, members: Place | Iterable[Place] | None) -> list[str] | None:
-    """Return the names of the members to hit, or None for all programs."""
-    if members is not None:
-        return sorted({network._process(member).name for member in _as_list(members)})
-    return None if network._programs else list(network.running)
-
-
 def _limits(
-    network: ProgramNetwork,
+    network: Network,
     members: list[str],
     kinds: tuple[FaultKind, ...],
     up_to: Mapping[FaultKind, float],
@@ -301,10 +317,10 @@ def _limits(
     """Return the kinds of fault that a block can inject, each with its limit."""
     if not members:
         raise ValueError("random_faults() has no member to hit: start the members before its block")
-    has_links = len(network._links.hosts) > 1
+    has_links = len(network.hosts()) > 1
     if not kinds:
         # A member without a program would come back without its handlers and jobs.
-        has_programs = all(name in network._programs for name in members)
+        has_programs = set(members) <= set(network.programs())
         kinds = (*STOPS, *USUAL) if has_programs else USUAL
     elif not has_links and (of_links := [kind for kind in kinds if kind in OF_LINKS]):
         raise ValueError(f"{of_links[0]!r} needs two hosts, but all members are on one")

@@ -1,7 +1,5 @@
 """The members that random faults have hit: whom the next fault may hit, and their recovery."""
 
-# pyright: reportPrivateUsage=false
-
 from __future__ import annotations
 
 from itertools import permutations
@@ -10,15 +8,14 @@ from typing import TYPE_CHECKING, Final
 import attrs
 import trio
 
-from trio_gossip.testing.kit.members import _describe_mismatch, _sees
 from trio_gossip.testing.kit.programs import Phase
 from trio_gossip.testing.kit.random_faults.kinds import OF_HOSTS, STOPS
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator
 
+    from trio_gossip.testing.kit.random_faults.interface import Network
     from trio_gossip.testing.kit.random_faults.kinds import FaultKind
-    from trio_gossip.testing.kit.supervisor import ProgramNetwork
 
 _STARTING: Final = (Phase.LOADING, Phase.OPENING, Phase.STARTING)
 
@@ -45,15 +42,19 @@ class Outages:
         network: The network.
         members: The members to hit, or None for all programs.
         at_once: How many members may be victims at a time.
+        whole_hosts: Whether the members of one host count as one victim.
 
     Attributes:
         open: The outages from which the members have not recovered yet.
     """
 
-    def __init__(self, network: ProgramNetwork, members: list[str] | None, at_once: int) -> None:
+    def __init__(
+        self, network: Network, members: list[str] | None, at_once: int, *, whole_hosts: bool
+    ) -> None:
         self._network = network
         self._members = members
         self._at_once = at_once
+        self._whole_hosts = whole_hosts
         self.open: list[Outage] = []
         self._met: set[tuple[str, str]] = set()
         """The pairs of members that have known each other. Only those are expected to agree,
@@ -65,13 +66,13 @@ class Outages:
         """Return the members that the block hits."""
         if self._members is not None:
             return self._members
-        return [name for name in self._network._programs if name not in self._network._launching]
+        return self._network.programs()
 
     def add(self, outage: Outage) -> None:
         """Count the victims of a fault, until the caller removes it from :attr:`open`."""
         self.open.append(outage)
-        for name, process in self._network._processes.items():  # a restart makes it forget them
-            for other in process.met:
+        for name in self._network.members():
+            for other in self._network.met_by(name):  # a restart makes it forget them
                 self._met.update([(name, other), (other, name)])
 
     def is_any_in_force(self) -> bool:
@@ -80,12 +81,16 @@ class Outages:
 
     # -- whom a fault may hit -----------------------------------------------------------
 
+    def unit_of(self, name: str) -> str:
+        """Return what is hit together with a member, and counts as one: itself, or its host."""
+        return self._network.host_of(name) if self._whole_hosts else name
+
     def may_hit(self, name: str, kind: FaultKind, together_with: Collection[str] = ()) -> bool:
         """Return whether a fault suits a member now, and stays within the block's limits."""
         victims = {victim for outage in self.open for victim in outage.victims}
-        if len({name, *together_with, *victims}) > self._at_once:
+        if len(set(map(self.unit_of, (name, *together_with, *victims)))) > self._at_once:
             return False
-        phase = self._network._phase(name)
+        phase = self._network.phase(name)
         if phase is not Phase.SERVING and name not in victims:
             return False  # the test itself has stopped or paused it, or waits for its start
         if kind not in STOPS and any(outage.kind == kind for outage in self._open_on(name)):
@@ -101,9 +106,9 @@ class Outages:
 
     def _open_on(self, name: str) -> Iterator[Outage]:
         """Yield the open outages of a member and of its host."""
-        host = self._network._host(name)
+        host = self._network.host_of(name)
         for outage in self.open:
-            hosts = map(self._network._host, outage.victims) if outage.kind in OF_HOSTS else ()
+            hosts = map(self._network.host_of, outage.victims) if outage.kind in OF_HOSTS else ()
             if name in outage.victims or host in hosts:
                 yield outage
 
@@ -127,32 +132,30 @@ class Outages:
         for name in outage.victims:
             if self._in_force_on(name):
                 return f"{name} has another fault"
-            if network._phase(name) in _STARTING and not (is_last_wait and self._is_cut(name)):
+            if network.phase(name) in _STARTING and not (is_last_wait and self._is_cut(name)):
                 return f"{name} has not completed its start"
 
-        calm = {
-            name: process.cluster
-            for name, process in network._processes.items()
-            if process.cluster is not None
-            and network._phase(name) is Phase.SERVING
-            and not self._in_force_on(name)
-        }
-        for name, cluster in calm.items():
+        calm = [
+            name
+            for name in network.members()
+            if network.phase(name) is Phase.SERVING and not self._in_force_on(name)
+        ]
+        for name in calm:
             if name in outage.victims and not is_last_wait:
                 is_expected_ready = True
             else:
                 is_expected_ready = name in self.members and not self._is_cut(name)
-            if is_expected_ready and not cluster.is_ready:
-                return f"{name} is not ready: {cluster._driver.readiness.cause}"
+            if is_expected_ready and (cause := network.why_unready(name)):
+                return f"{name} is not ready: {cause}"
         for one, other in permutations(calm, 2):
             is_expected = (one, other) in self._met and not self._is_cut(one, other)
-            if is_expected and not _sees(calm[one], calm[other]):
-                return _describe_mismatch(calm[one], calm[other])
+            if is_expected and (mismatch := network.mismatch(one, other)):
+                return mismatch
         return None
 
     def _is_cut(self, name: str, other: str | None = None) -> bool:
         """Return whether a member's link to another one, or to any, is cut in either direction."""
-        links = self._network._links
-        host = self._network._host(name)
-        peers = links.hosts if other is None else [self._network._host(other)]
-        return any(links.is_cut(host, peer) or links.is_cut(peer, host) for peer in peers)
+        network = self._network
+        host = network.host_of(name)
+        peers = network.hosts() if other is None else [network.host_of(other)]
+        return any(network.is_cut(host, peer) or network.is_cut(peer, host) for peer in peers)

@@ -36,30 +36,46 @@ DELAYS: Final = (0.001, 1.0)
 _BRIEF_STOP: Final = (0.02, 0.5)
 """The seconds from a brief stop to the restart. They are few, to leave time for more tries."""
 
+_BRIEF_HOLD: Final = (0.05, 2.0)
+"""The seconds of a hold-up that lets others overtake, or outlasts the timeout of a request."""
+
+_SHORT_HOLD: Final = (1.0, 11.0)
+"""The seconds of a hold-up that outlasts a lock or a lease, but hardly the verdict."""
+
 
 class _Style(NamedTuple):
-    """The shares of a block's faults that are long, and that overlap with the one before."""
+    """How long a block's faults last, and how they follow each other.
+
+    Attributes:
+        long: The share of the faults that are long.
+        overlapping: The share that overlap with the one before.
+        hold: The range of seconds of those that are neither long nor a stop.
+    """
 
     long: float
     overlapping: float
+    hold: tuple[float, float] = _SHORT_HOLD
 
 
-_BRIEF: Final = _Style(long=0, overlapping=0)
-_BRIEF_PILES: Final = _Style(long=0, overlapping=0.75)
+_BRIEF: Final = _Style(long=0, overlapping=0, hold=_BRIEF_HOLD)
+_SHORT: Final = _Style(long=0, overlapping=0)
+_SHORT_PILES: Final = _Style(long=0, overlapping=0.75)
 _LONG: Final = _Style(long=0.6, overlapping=0)
 _LONG_PILES: Final = _Style(long=0.6, overlapping=0.75)
 
 _TURNS: Final[Mapping[FaultKind, tuple[_Style, ...]]] = {
     # A stop does its harm at once, but needs many tries to hit a narrow window.
-    "crash": (_BRIEF, _BRIEF_PILES, _LONG_PILES, _BRIEF, _BRIEF_PILES),
-    "terminate": (_BRIEF_PILES, _LONG),
-    # A frozen process does its harm when it resumes, which a crash on top would prevent.
-    "pause": (_LONG, _LONG, _LONG_PILES, _LONG),
-    "hang": (_LONG, _LONG, _LONG_PILES),
+    "crash": (_BRIEF, _SHORT_PILES, _LONG_PILES, _BRIEF, _SHORT_PILES),
+    "terminate": (_SHORT_PILES, _LONG),
+    # A frozen process does its harm when it resumes, which a crash on top would prevent. It too
+    # has to hit a window, and only the program knows for how long, so each scale has its turns.
+    "pause": (_SHORT, _LONG, _BRIEF, _LONG, _SHORT, _LONG_PILES, _LONG, _SHORT),
+    "hang": (_LONG, _SHORT, _LONG_PILES),
     # A process that is cut off has data that no other has, and lacks theirs when it starts.
-    "partition": (_LONG_PILES, _LONG, _LONG_PILES, _LONG_PILES, _LONG_PILES),
-    "cut": (_LONG, _LONG_PILES),
-    "slow": (_LONG_PILES, _LONG),
+    "partition": (_LONG_PILES, _LONG, _LONG_PILES, _SHORT, _LONG_PILES, _LONG_PILES),
+    # What a link has held up arrives late, after a timeout or after something newer.
+    "cut": (_SHORT, _LONG, _BRIEF, _LONG_PILES, _SHORT),
+    "slow": (_SHORT, _LONG_PILES, _BRIEF, _SHORT),
     "lossy": (_LONG, _LONG_PILES),
     "clock": (_LONG, _LONG_PILES),
 }
@@ -123,8 +139,8 @@ def draw_plans(
             number=number,
             kind=kind,
             relation=relation,
-            seconds=_draw_seconds(rng, kind, limit, is_long=is_long),
-            size=_any_scale(rng, limit / 4, limit),
+            seconds=_draw_seconds(rng, kind, limit, style, is_long=is_long),
+            size=_draw_size(rng, kind, limit),
             victims=rng.randint(1, at_once),
             lateness=rng.random(),
             delay=rng.choice((0.0, _any_scale(rng, *DELAYS))),
@@ -162,14 +178,24 @@ def _draw_overlap(
     return Relation.ON_TOP, rng.choice(possible + likely * 3)
 
 
-def _draw_seconds(rng: random.Random, kind: FaultKind, limit: float, *, is_long: bool) -> float:
+def _draw_seconds(
+    rng: random.Random, kind: FaultKind, limit: float, style: _Style, *, is_long: bool
+) -> float:
     """Return a fault's duration. By default, a long one outlasts the verdict on its victim."""
     longest = LONGEST if kind in SIZES else limit
     if is_long:
         return _any_scale(rng, longest / 4, longest)
     if kind in STOPS:
         return min(_any_scale(rng, *_BRIEF_STOP), longest)
-    return _any_scale(rng, longest / 64, longest / 4)
+    low, high = style.hold
+    high = min(high, longest)
+    return _any_scale(rng, min(low, high / 4), high)
+
+
+def _draw_size(rng: random.Random, kind: FaultKind, limit: float) -> float:
+    size = _any_scale(rng, limit / 4, limit)
+    # A packet takes from half of the size to all of it, so few would come near the limit.
+    return rng.choice((size, limit)) if kind == "slow" else size
 
 
 def _any_scale(rng: random.Random, low: float, high: float) -> float:
