@@ -113,7 +113,7 @@ class History:
 
     @property
     def now(self):
-        return self.network.date.timestamp()
+        return self.network._calendar.offset + self.network.now  # true in a member's task too
 
     @property
     def ready(self):

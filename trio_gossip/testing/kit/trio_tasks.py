@@ -196,7 +196,8 @@ async def offer_until_killed(offer: Work, gate: Gate, nursery: trio.Nursery) -> 
     """
     task = trio.lowlevel.current_task()
     coroutine: Any = task.coro
-    if gate.is_dead or _encloses(task, nursery):
+    was_dead = gate.is_dead
+    if was_dead or _encloses(task, nursery):
         return await offer()
     if not isinstance(coroutine, _Offering):
         coroutine = cast("Any", _Offering(task))
