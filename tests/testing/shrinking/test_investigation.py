@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from trio_gossip.testing.shrinking.failure import Failure, Passed, Unknown, places_of
-from trio_gossip.testing.shrinking.investigation import Investigation
+from trio_gossip.testing.shrinking.investigation import REPLAYS_MAX, Investigation
 
 ALL = (1, 2, 3, 4)
 HANGS = Unknown("was killed", "its output")
@@ -120,6 +120,38 @@ def test_an_interrupted_search_has_the_smallest_failure_so_far():
         "shrinking was interrupted; so far, the test fails with 2 of its 4 random faults\n"
         "report of [3, 4]"
     )
+
+
+@pytest.mark.parametrize(("needed", "is_cut_short"), [(range(0, 300, 2), True), ([170], False)])
+def test_only_a_failure_that_needs_many_faults_reaches_the_limit(needed, is_cut_short):
+    everything = tuple(range(300))
+    replays = []
+
+    def replay(only):
+        faults = everything if only is None else only
+        replays.append(faults)
+        return failure(faults) if set(needed) <= set(faults) else Passed()
+
+    search = Investigation(failure(everything), replay, lambda _: None)
+    conclusion = search.run()
+    assert len(replays) <= REPLAYS_MAX
+    assert (f"at most {REPLAYS_MAX} replays" in conclusion) == is_cut_short
+    assert conclusion.endswith(search.smallest.report)
+
+
+def test_a_search_that_reaches_the_limit_confirms_its_result_in_the_last_replay():
+    everything = tuple(range(300))
+    replays = []
+
+    def replay(only):
+        faults = everything if only is None else only
+        replays.append(faults)
+        return failure(faults) if len(faults) >= 140 else Passed()
+
+    search = Investigation(failure(everything), replay, lambda _: None)
+    search.run()
+    assert len(replays) == REPLAYS_MAX
+    assert list(replays[-1]) == search.smallest.faults != list(everything)
 
 
 def test_errors_are_the_same_if_only_their_messages_or_groups_differ():

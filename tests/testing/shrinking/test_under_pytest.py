@@ -191,6 +191,30 @@ def test_it(gossip_network, name):
     assert not result.stderr.str()
 
 
+def test_all_errors_are_shown_although_pytest_is_killed_in_the_first_replay(pytester):
+    test = """
+def test_it(gossip_network):
+    draw(gossip_network, 2)
+    if os.path.exists("has-run"):
+        os.kill(os.getppid(), signal.SIGTERM)
+    open("has-run", "w").close()
+    raise ValueError(f"{6 * 7} are lost")
+
+def test_of_something_else():
+    raise KeyError(6 * 9)
+"""
+    pytester.makepyfile(test_it=DRAW + test)
+    result = run(pytester, "--gossip-shrink", "--gossip-seed=5")
+    result.stdout.fnmatch_lines(
+        [
+            "E * ValueError: 42 are lost",
+            "seed 5; to reproduce: pytest *",
+            "test_it.py::test_of_something_else failed: *KeyError: 54",
+        ]
+    )
+    result.stdout.no_fnmatch_line("*= FAILURES =*")
+
+
 def test_an_interrupted_run_is_not_shrunk(pytester):
     test = """
 def test_it(gossip_network):

@@ -24,6 +24,7 @@ class Failure:
         errors: What :func:`places_of` has returned. Two failures with equal errors are the same.
         faults: The numbers of the random faults that have struck.
         report: The traceback and the kit's report, which ends with the command that replays it.
+        summary: The traceback and that command alone.
         timeline: The path that the report names for the run's timeline, or "".
         page: In a replay, the text for that file. Only the smallest failure's is written.
     """
@@ -34,6 +35,7 @@ class Failure:
     errors: list[str]
     faults: list[int]
     report: str
+    summary: str = ""
     timeline: str = ""
     page: str = ""
 

@@ -26,6 +26,8 @@ class Shrinker:
         self._longest_seconds: defaultdict[str, float] = defaultdict(float)
         """The time of the slowest failing seed of each test."""
         self._failures: dict[str, Failure] = {}
+        self._errors: list[str] = []
+        """A line for each failure of the run, whether or not it can be shrunk."""
         self._conclusions: dict[str, str] = {}
         self._is_interrupted = False
 
@@ -39,6 +41,8 @@ class Shrinker:
         if report.when == "setup":
             # A replay also sets up the session's fixtures, for which another test may have paid.
             self._slowest_setup = max(self._slowest_setup, report.duration)
+        if report.failed:
+            self._errors.append(f"{report.nodeid} failed: {_first_line_of_error(report)}")
         fields = getattr(report, FAILURE_ATTRIBUTE, None)
         if fields is None or not fields["faults"]:
             return
@@ -55,11 +59,19 @@ class Shrinker:
     @pytest.hookimpl(tryfirst=True)
     def pytest_sessionfinish(self) -> None:
         """Shrink before other plugins write their files, which a replay might overwrite."""
+        if self._failures and not self._is_interrupted:
+            self._show_failures()
         for test, failure in self._failures.items():
             if self._is_interrupted:
                 self._conclusions[test] = "not shrunk, because the run was interrupted"
             else:
                 self._conclusions[test] = self._shrink(failure)
+
+    def _show_failures(self) -> None:
+        """Print the errors, because a time limit may end pytest before it prints its reports."""
+        for test, failure in self._failures.items():
+            self._show(f"\nto be shrunk: {test}\n{failure.summary}")
+        self._show("\n" + "\n".join(self._errors))
 
     def _shrink(self, failure: Failure) -> str:
         before_test = (self._startup_seconds or 0.0) + self._slowest_setup
@@ -94,6 +106,13 @@ class Shrinker:
                 "nothing to shrink: no test has failed after a random fault of gossip_network."
                 " An error in a fixture is not shrunk"
             )
+
+
+def _first_line_of_error(report: pytest.TestReport) -> str:
+    # Only an error with a traceback has a `reprcrash`, which is its place and its message.
+    crash = getattr(report.longrepr, "reprcrash", None)
+    line, _, _ = str(crash or report.longrepr).strip().partition("\n")
+    return line
 
 
 def _effort(failure: Failure) -> tuple[int, int]:

@@ -17,6 +17,11 @@ if TYPE_CHECKING:
     from trio_gossip.testing.shrinking.failure import Outcome
     from trio_gossip.testing.shrinking.search import Numbers
 
+REPLAYS_MAX: Final = 50
+"""Maximum number of replays for one failure. The search then ends with the smallest failure so far.
+A failure that needs one of 300 faults takes under 20, but one that needs half takes hundreds.
+"""
+
 _UNREPEATABLE: Final = (
     "The test depends on something that the seed does not control, such as an earlier test, a"
     " file, a thread, or the order of a set of strings."
@@ -45,6 +50,7 @@ class Investigation:
         self._replay = replay
         self._show = show
         self._replays = 0
+        self._has_hit_limit = False
         self.smallest = first
         self._remaining: Numbers = tuple(first.faults)
         self._outcomes: dict[Numbers, Outcome] = {}
@@ -79,6 +85,9 @@ class Investigation:
         return "\n".join([text, *self._describe_doubts(), self.smallest.report])
 
     def _still_fails(self, faults: Numbers) -> bool:
+        if self._replays >= REPLAYS_MAX - 1:  # the last replay has to confirm the result
+            self._has_hit_limit = True
+            return False
         outcome = self._try(faults)
         self._outcomes[faults] = outcome
         return self._is_same(outcome)
@@ -127,6 +136,11 @@ class Investigation:
             doubts.append(
                 f"fewer faults may be enough: {len(unknown)} of the replays had no result;"
                 f" the last of those {unknown[-1].reason}"
+            )
+        if self._has_hit_limit:
+            doubts.append(
+                f"fewer faults may be enough: shrinking takes at most {REPLAYS_MAX} replays;"
+                " to go on, add --gossip-shrink to the command below"
             )
         return doubts
 
