@@ -4,7 +4,7 @@ A record is a tuple ``(time, kind, node, other, data)``: the virtual time in sec
 record, the member that acted or observed, the other member or address (or ""), and either a
 packet's bytes or text. Packets are stored in their wire format and decoded only for display.
 
-Beside the records, a trace has a *story*: sentences about what the programs have done. They are
+Beside the records, a trace has a *story*: lines about what the programs have done. They are
 shown among the records, but are not hashed, so what a test observes does not change its digest.
 """
 
@@ -23,9 +23,9 @@ from trio_gossip._model.events import (
     NameConflict,
 )
 from trio_gossip._util.checksum import blake2b
-from trio_gossip._util.text import visible
 from trio_gossip.codec import DecodeError
 from trio_gossip.codec._registry import reader_of
+from trio_gossip.testing.lines import Line
 from trio_gossip.testing.wording import message_text
 
 if TYPE_CHECKING:
@@ -73,8 +73,7 @@ class Trace:
     def __init__(self, *, keep: int = RECORDS_MAX) -> None:
         self._hash = blake2b(digest_size=_DIGEST_BYTES)
         self._kept: deque[Record] = deque(maxlen=keep)
-        self._story: deque[tuple[int, float, str, str, str]] = deque(maxlen=keep)
-        """Each line of the story, after the number of records that were added before it."""
+        self._story: deque[Line] = deque(maxlen=keep)
         self._batch: list[Record] = []
         self.count = 0
         """Number of records hashed so far, whether or not they were kept."""
@@ -88,10 +87,11 @@ class Trace:
 
     def add_to_story(self, time: float, kind: str, node: str, text: str) -> None:
         """Append a line to the story. Any thread may call this."""
-        self._story.append((self._next_position(), time, kind, node, text))
+        self._append(Line(time, kind, node, "{text}", {"text": text}))
 
-    def _next_position(self) -> int:
-        return self.count + len(self._batch)
+    def _append(self, line: Line) -> None:
+        line.position = self.count + len(self._batch)
+        self._story.append(line)
 
     def _flush(self) -> None:
         """Hash and store the pending records. Batching is much cheaper than hashing each record."""
@@ -135,17 +135,12 @@ class Trace:
 
     def with_story(self) -> Iterator[Record]:
         """Return an iterator over the kept records, with the story's lines in their places."""
-        return (record for _, record in self._with_positions())
-
-    def _with_positions(self) -> Iterable[tuple[int, Record]]:
-        """Return the kept records and the story, each with the number of records before it."""
         numbered = enumerate(self, start=self.dropped)
-        story: Iterator[tuple[int, Record]] = (
-            (position, (time, kind, node, "", visible(text)))
-            for position, time, kind, node, text in self._story.copy()
+        story = (
+            (line.position, record_of(line)) for line in self._story.copy() if not line.is_record
         )
         # Of equal positions, `merge` takes the story's first: it was told before that record.
-        return merge(story, numbered, key=itemgetter(0))
+        return (record for _, record in merge(story, numbered, key=itemgetter(0)))
 
     def diff(self, other: Trace, *, context: int = 3) -> str:
         """Describe where ``other`` first differs from this trace, or return "" if they are equal.
@@ -203,13 +198,24 @@ def _packet_text(data: bytes) -> str:
     return f"[{len(data)} bytes] " + ", ".join(map(message_text, messages))
 
 
+def record_of(line: Line) -> Record:
+    """Return a line of the story in the form of a record."""
+    return line.time, line.kind, line.member, "", line.sentence
+
+
 def event_text(event: Event) -> str:
     """Return a short description of an event that is identical on every platform."""
+    text = event_summary(event)
+    return f"{text} {event.payload!r}" if isinstance(event, MessageReceived) else text
+
+
+def event_summary(event: Event) -> str:
+    """Return :func:`event_text` without the payload of a message."""
     kind = type(event).__name__
     if isinstance(event, Lagged):
         return f"{kind} missed={event.missed}"
     if isinstance(event, MessageReceived):
-        return f"{kind} sender={event.sender} {event.delivery} {event.payload!r}"
+        return f"{kind} sender={event.sender} {event.delivery}"
     if isinstance(event, NameConflict):
         return f"{kind} {event.existing.name} other={event.other}"
     if isinstance(event, ContactLost | ContactRegained):

@@ -85,7 +85,7 @@ def test_the_answer_is_told_just_before_the_client_gets_its_last_part(kind):
     seen = []
 
     async def client(network, site):
-        network._story.listener = lambda _kind, _member, sentence: seen.append(sentence)
+        network._story.listener = lambda line: seen.append(line.sentence)
         await post(site, "a", "/", lambda event: seen.append(event.get("body")))
         network._story.listener = None
 

@@ -29,6 +29,7 @@ from trio_gossip.testing.kit import processes
 from trio_gossip.testing.kit.folding import FIRST_OF_SHAPE, LAST_OF_CHAPTER, fold
 from trio_gossip.testing.kit.report import STORY_LINES, failure_report
 from trio_gossip.testing.kit.story import WRITES_CHECKED
+from trio_gossip.testing.lines import TEXT_CHARACTERS, Line
 
 SECRET = b"s3cr3t"
 PACKETS = ("send", "deliver", "lose", "dial", "stream")
@@ -531,8 +532,26 @@ def test_the_story_keeps_its_place_among_records_that_are_dropped():
     ]
 
 
+async def test_braces_and_escapes_of_the_program_stay_text(gossip_network):
+    async with gossip_network.clusters("a") as (a,):
+        gossip_network.note("{text} {\x1b\n\udce9")
+        a.expiring("{map}", ttl=1).set("<key> {", b"")
+    assert story(gossip_network, "note", "write") == [
+        r"{text} {\x1b\n\udce9",
+        "a sets '<key> {' in the map '{map}'",
+    ]
+
+
+@pytest.mark.parametrize("extra", [0, 1, 100_000])
+def test_only_a_note_beyond_the_limit_loses_its_middle(gossip_network, extra):
+    text = "<" + "x" * (TEXT_CHARACTERS - 2 + extra) + ">"
+    gossip_network.note(text)
+    half = "x" * (TEXT_CHARACTERS // 2 - 1)
+    assert story(gossip_network, "note") == [f"<{half}...{half}>" if extra else text]
+
+
 def write(time, key, member="a"):
-    return (float(time), "write", member, "", f"sets the shared key {key!r}")
+    return Line(time, "write", member, "sets the shared key {key!r}", {"key": key})
 
 
 def test_folding_keeps_the_first_lines_each_new_one_and_those_before_a_fault():
@@ -540,7 +559,7 @@ def test_folding_keeps_the_first_lines_each_new_one_and_those_before_a_fault():
     before[50] = write(50, "flag")
     before[60] = write(60, "seen/60", "b")
     after = [write(101, "seen/101")]
-    story = [*before, (100.0, "fault", "a", "", "crash"), *after]
+    story = [*before, Line(100, "fault", "a", "crash"), *after]
     lines = [line.text for line in fold(story)]
     times = [line.split()[0].partition(".0")[0] for line in lines]
     first = map(str, range(FIRST_OF_SHAPE))
@@ -550,8 +569,8 @@ def test_folding_keeps_the_first_lines_each_new_one_and_those_before_a_fault():
 
 
 def test_folding_tells_members_apart_whose_names_differ_by_a_number():
-    calls = [(0.0, "call", "a", "", "calls 'get' on web-1")] * 100
-    calls[50] = (0.0, "call", "a", "", "calls 'get' on web-2")
+    calls = [Line(0, "call", "a", "calls {peer}", {"peer": "web-1"})] * 100
+    calls[50] = Line(0, "call", "a", "calls {peer}", {"peer": "web-2"})
     assert sum(line.text.endswith("web-2") for line in fold(calls)) == 1
 
 

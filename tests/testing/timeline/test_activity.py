@@ -5,7 +5,8 @@ import trio
 
 from tests.testing.kit.on_asyncio import on_asyncio
 from trio_gossip import CallTimeoutError, open_member
-from trio_gossip.testing.kit.activity import Arrow, Track
+from trio_gossip.testing.kit.activity import Track
+from trio_gossip.testing.lines import Arrow
 
 
 def bars(network, track):
@@ -14,7 +15,7 @@ def bars(network, track):
         (
             bar.places and " ".join(sorted(bar.places)),
             bar.label,
-            bar.last and bar.last.record[4],
+            bar.last and bar.last.sentence,
         )
         for bar in network.trace.activity.bars
         if bar.track is track
@@ -80,7 +81,7 @@ async def test_the_bars_of_a_quiet_program_last_until_the_end_of_its_block(gossi
         gossip_network.pause("a")
         await gossip_network.run_for(60)
     running, paused = gossip_network.trace.activity.bars
-    assert running.last.record[0] == paused.last.record[0] >= 60
+    assert running.last.time == paused.last.time >= 60
 
 
 async def test_a_run_ends_with_its_line(gossip_network):
@@ -106,14 +107,6 @@ async def test_a_call_and_its_end_are_arrows(gossip_network):
         await a.ask("b", "echo", b"", timeout=1)
         with gossip_network.pause("b"), pytest.raises(CallTimeoutError):
             await a.ask("b", "echo", b"", timeout=0.1)
-    arrows = [row.arrow for row in gossip_network.trace.activity.rows if row.arrow]
+    arrows = [row.arrow for row in gossip_network.trace.story() if row.arrow]
     call = Arrow("a", "b")
     assert arrows == [call, Arrow("b", "a"), call, Arrow("b", "a", has_failed=True)]
-
-
-def test_a_corrected_line_is_corrected_in_its_row(gossip_network):
-    retell = gossip_network.trace.add_draft(0, "write", "a", "dies with it")
-    gossip_network.trace.add_to_story(0, "note", "a", "later")
-    retell("a peer receives it")
-    texts = [row.record[4] for row in gossip_network.trace.activity.rows]
-    assert texts == ["a peer receives it", "later"]

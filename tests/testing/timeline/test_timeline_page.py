@@ -8,8 +8,8 @@ import trio
 
 from trio_gossip import open_member
 from trio_gossip.testing import GossipNetwork
-from trio_gossip.testing.kit import activity
-from trio_gossip.testing.timeline import sequence
+from trio_gossip.testing.kit import faults
+from trio_gossip.testing.timeline import overview, sequence
 from trio_gossip.testing.timeline.page import draw_page
 
 MARKUP = '</pre><script>alert("&amp;")</script>'
@@ -107,6 +107,41 @@ async def test_overlapping_bars_have_rows_of_their_own_in_the_overview(gossip_ne
     assert slow == pause != lossy
 
 
+async def test_the_page_opens_where_the_last_fault_begins(gossip_network):
+    async with gossip_network.clusters("a"):
+        for seconds in (1, 2):
+            await gossip_network.run_for(seconds)
+            began = gossip_network.now
+            with gossip_network.pause("a"):
+                await gossip_network.run_for(0.5)
+    page = draw_page(gossip_network, "test", None)
+    assert re.findall(r"autofocus>([\d.]+)<", page) == [f"{began:.6f}"]
+
+
+def test_a_page_without_a_fault_opens_at_its_top():
+    assert "autofocus>" not in draw_page(with_steps(5, 1, fault_after=None), "test", None)
+
+
+async def test_the_legend_has_only_the_colours_of_the_overview(gossip_network):
+    async with gossip_network.clusters("a"):
+        gossip_network.pause("a")
+    keys = [found for tag, found in Page(gossip_network).tags if tag == "rect" and "x" not in found]
+    assert [key["class"] for key in keys] == ["FROZEN"]
+
+
+@pytest.mark.parametrize(
+    ("right", "next_left", "x", "label"),
+    [
+        (100, 500, 4, "terminate"),
+        (20, 500, 24, "terminate"),
+        (3, 60, 7, "termi\N{HORIZONTAL ELLIPSIS}"),
+        (3, 20, 7, ""),
+    ],
+)
+def test_a_label_crosses_neither_the_end_of_its_bar_nor_the_next_bar(right, next_left, x, label):
+    assert overview._place_label("terminate", 0, right, next_left) == (x, label)
+
+
 def test_the_seconds_around_a_fault_and_the_end_need_no_click():
     page = Page(with_steps(100, 1, fault_after=50))
     assert steps(page.open_texts) == [*range(47, 54), *range(96, 100)]
@@ -126,7 +161,7 @@ def test_a_long_run_keeps_the_rows_near_its_faults_and_counts_the_others(monkeyp
 
 
 def test_the_page_says_if_the_first_rows_are_not_kept(monkeypatch):
-    monkeypatch.setattr(activity, "KEPT_MAX", 10)
+    monkeypatch.setattr(faults, "RECORDS", 10)
     assert "The first 5 lines" in " ".join(Page(with_steps(15, 1, fault_after=None)).texts)
 
 

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from trio_gossip.testing.kit.faults import Fault
     from trio_gossip.testing.kit.supervisor import ProgramNetwork
     from trio_gossip.testing.kit.wire import Wire
+    from trio_gossip.testing.lines import Line
 
 
 class FaultAccess:
@@ -37,7 +38,7 @@ class FaultAccess:
 
     @contextmanager
     def watching(
-        self, listener: Callable[[str, str, str], None], has_fault: Callable[[], bool]
+        self, listener: Callable[[Line], None], has_fault: Callable[[], bool]
     ) -> Generator[None]:
         """Connect a block to the story and the calendar."""
         self._network._story.listener = listener
@@ -195,7 +196,7 @@ class ProcessStop:
                 await self._network.terminate(name, grace=grace, to_receiver=True)
             except (trio.TooSlowError, TimeoutError) as error:
                 # A supervisor carries on too. What the kill costs is for the test to assert.
-                self._network._story.tell("warning", "", str(error))
+                self._network._story.tell("warning", "", "{text}", text=str(error))
 
         await self._network._in_test(self._stop, terminate)
 

@@ -26,7 +26,7 @@ body > pre {{ white-space: pre-wrap; max-width: 1200px }}
 .heading {{ position: sticky; top: 0; background: #eee }}
 .heading b {{ width: {LANE_WIDTH}px; text-align: center; overflow-wrap: anywhere }}
 summary {{ display: block; cursor: pointer; background: #f4f4f4 }}
-:target {{ background: #ff8; scroll-margin: 40vh }}
+:target, [autofocus] {{ background: #ff8; scroll-margin: 40vh 0; outline: none }}
 .rule {{ stroke: #ddd }} .name {{ font-weight: bold }}
 .arrow {{ stroke: #246; fill: none }} .failed {{ stroke: #c00; stroke-dasharray: 4 2 }}
 .fault {{ color: #c00; fill: #c00; font-weight: bold }} .warning {{ color: #a50; fill: #a50 }}
@@ -39,7 +39,7 @@ summary {{ display: block; cursor: pointer; background: #f4f4f4 }}
 def draw_page(network: MemberNetwork, title: str, error: BaseException | None) -> str:
     """Return the HTML of a run's timeline, with a title and the run's error at its top."""
     activity = network.trace.activity
-    rows = list(activity.rows)
+    rows = network.trace.story()
     lanes = {
         name: [bar for bar in activity.bars if _is_on(bar, name, process.host)]
         for name, process in network._processes.items()
@@ -49,16 +49,18 @@ def draw_page(network: MemberNetwork, title: str, error: BaseException | None) -
     summary += ["", *(f"fault {fault.text.lstrip()}" for fault in network._drawn.injected)]
     if rows and rows[0].number:
         summary.append(f"The first {rows[0].number} lines of the story are not kept.")
+    drawn = {bar.track for bars in lanes.values() for bar in bars} - {Track.RUNNING}
     legend = " ".join(
         f'<svg width="12" height="12"><rect class="{track.name}" width="12" height="12"/></svg>'
         f" {track.value}"
         for track in Track
+        if track in drawn
     )
-    end = rows[-1].record[0] if rows else 0.0
+    end = rows[-1].time if rows else 0.0
     text = escape("\n".join(summary))
     return (
         f'<!doctype html><html lang="en"><meta charset="utf-8"><title>{escape(title)}</title>'
-        f"<style>{_STYLE}</style><h2>{escape(title)}</h2><pre>{text}</pre><p>{legend}</p>"
+        f'<style>{_STYLE}</style><h2 id="top">{escape(title)}</h2><pre>{text}</pre><p>{legend}</p>'
         f"{draw_overview(lanes, end)}<p>A click on a bar leads to its line below."
         f" There, a dashed arrow is a call that has failed.</p>{draw_sequence(lanes, rows)}"
     )

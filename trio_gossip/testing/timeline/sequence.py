@@ -9,8 +9,8 @@ from itertools import groupby
 from typing import Final
 
 from trio_gossip._util.text import visible
-from trio_gossip.testing.kit.activity import Arrow, Bar, Row, Track
-from trio_gossip.testing.kit.report import without_payload
+from trio_gossip.testing.kit.activity import Bar, Track
+from trio_gossip.testing.lines import Arrow, Line
 
 ROW_HEIGHT: Final = 18
 LANE_WIDTH: Final = 72
@@ -25,6 +25,8 @@ DRAWN_MAX: Final = 10_000
 _OFFSETS: Final = {Track.CUT: -20, Track.IMPAIRED: -11, Track.JOB: 12}
 """The distance of a track from the middle of its lane. The other tracks are in the middle."""
 
+_TO_TOP: Final = '<a href="#top">to the error and the overview</a>'
+
 
 class _Fold(Enum):
     OPEN = auto()
@@ -32,24 +34,33 @@ class _Fold(Enum):
     LEFT_OUT = auto()
 
 
-def draw_sequence(lanes: dict[str, list[Bar]], rows: list[Row]) -> str:
+def draw_sequence(lanes: dict[str, list[Bar]], rows: list[Line]) -> str:
     """Return the diagram. The rows that are far from any fault open with a click."""
     names = "".join(f'<b title="{escape(name)}">{escape(name)}</b>' for name in lanes)
-    parts = [f'<div class="rows heading"><pre class="times">seconds</pre>{names}</div>']
+    parts = [f'<div class="rows heading"><pre class="times">seconds</pre>{names}{_TO_TOP}</div>']
+    opening = _last_fault(lanes, rows)
     for fold, group in groupby(zip(rows, _folds(rows), strict=True), lambda pair: pair[1]):
         run = [row for row, _ in group]
         if fold is _Fold.OPEN:
-            parts.append(_draw_rows(lanes, run))
+            parts.append(_draw_rows(lanes, run, opening))
         elif fold is _Fold.CLOSED:
             summary = _draw_gap(lanes, run, "click to show")
-            parts.append(f"<details><summary>{summary}</summary>{_draw_rows(lanes, run)}</details>")
+            hidden = _draw_rows(lanes, run, opening)
+            parts.append(f"<details><summary>{summary}</summary>{hidden}</details>")
         else:
             parts.append(_draw_gap(lanes, run, "left out"))
     return "".join(parts)
 
 
-def _folds(rows: list[Row]) -> list[_Fold]:
-    anchors = [index for index, row in enumerate(rows) if row.record[1] == "fault"]
+def _last_fault(lanes: dict[str, list[Bar]], rows: list[Line]) -> Line | None:
+    """Return the line at which the page opens. A restart or the end of a cut does not count."""
+    bars = [bar for lane in lanes.values() for bar in lane]
+    repairs = {bar.last for bar in bars} - {bar.first for bar in bars}
+    return next((row for row in reversed(rows) if row.kind == "fault" and row not in repairs), None)
+
+
+def _folds(rows: list[Line]) -> list[_Fold]:
+    anchors = [index for index, row in enumerate(rows) if row.kind == "fault"]
     anchors.append(len(rows) - 1)
     distances: list[int] = []
     folds: list[_Fold] = []
@@ -58,8 +69,7 @@ def _folds(rows: list[Row]) -> list[_Fold]:
         near = anchors[max(place - 1, 0) : place + 1]
         distances.append(min(abs(anchor - index) for anchor in near))
         is_open = any(
-            abs(anchor - index) <= OPEN_ROWS
-            and abs(rows[anchor].record[0] - row.record[0]) <= OPEN_SECONDS
+            abs(anchor - index) <= OPEN_ROWS and abs(rows[anchor].time - row.time) <= OPEN_SECONDS
             for anchor in near
         )
         folds.append(_Fold.OPEN if is_open else _Fold.CLOSED)
@@ -68,7 +78,7 @@ def _folds(rows: list[Row]) -> list[_Fold]:
     return folds
 
 
-def _draw_gap(lanes: dict[str, list[Bar]], rows: list[Row], remark: str) -> str:
+def _draw_gap(lanes: dict[str, list[Bar]], rows: list[Line], remark: str) -> str:
     """Return one row in place of several, with the bars that last through all of them."""
     first = rows[0].number
     last = rows[-1].number
@@ -78,12 +88,12 @@ def _draw_gap(lanes: dict[str, list[Bar]], rows: list[Row], remark: str) -> str:
         for bar in bars
         if bar.first.number < first and (bar.last is None or bar.last.number > last)
     ]
-    text = f"<i>{len(rows)} lines until {rows[-1].record[0]:.6f}: {remark}</i>"
+    text = f"<i>{len(rows)} lines until {rows[-1].time:.6f}: {remark}</i>"
     return _columns(["..."], shapes, [text], len(lanes))
 
 
-def _draw_rows(lanes: dict[str, list[Bar]], rows: list[Row]) -> str:
-    def middle_of(row: Row) -> float:
+def _draw_rows(lanes: dict[str, list[Bar]], rows: list[Line], opening: Line | None) -> str:
+    def middle_of(row: Line) -> float:
         return (row.number - rows[0].number + 0.5) * ROW_HEIGHT
 
     height = len(rows) * ROW_HEIGHT
@@ -98,14 +108,21 @@ def _draw_rows(lanes: dict[str, list[Bar]], rows: list[Row]) -> str:
     xs = {name: (lane + 0.5) * LANE_WIDTH for lane, name in enumerate(lanes)}
     texts: list[str] = []
     for row in rows:
-        _, kind, member, _, sentence = without_payload(row.record)
+        kind = escape(row.kind)
+        member = row.member
         if row.arrow is not None:
             shapes.append(_draw_arrow(row.arrow, xs, middle_of(row)))
         if member in xs:
             shapes.append(f'<circle class="{kind}" cx="{xs[member]}" cy="{middle_of(row)}" r="3"/>')
-        text = escape(visible(f"{kind:8} {member} {sentence!s}"))
+        text = escape(f"{row.kind:8} {visible(member)} {row.sentence}")
         texts.append(f'<span id="row-{row.number}" class="{kind}">{text}</span>')
-    return _columns([f"{row.record[0]:.6f}" for row in rows], shapes, texts, len(lanes))
+    return _columns([_draw_time(row, opening) for row in rows], shapes, texts, len(lanes))
+
+
+def _draw_time(row: Line, opening: Line | None) -> str:
+    time = f"{row.time:.6f}"
+    # A browser scrolls to the focus without a script. In the first column, it does so only down.
+    return f'<span tabindex="-1" autofocus>{time}</span>' if row is opening else time
 
 
 def _columns(times: list[str], shapes: list[str], texts: list[str], lanes: int) -> str:

@@ -22,7 +22,7 @@ def script(monkeypatch: pytest.MonkeyPatch, *plans, at=None):
 
     def takes(aim, shape, _routine):
         word = words[aim._seed]
-        return word is not None and word in shape.text
+        return word is not None and word in f"{shape.template} {shape.name}"
 
     drawn = [Plan(index + 1, *fields, seed=index) for index, fields in enumerate(plans)]
     monkeypatch.setattr(block, "draw_plans", lambda *_: drawn)

@@ -4,13 +4,9 @@ from collections import Counter
 
 import pytest
 
-from trio_gossip.testing.kit.random_faults.aiming import (
-    ROUTINE_SECONDS,
-    Aim,
-    Routine,
-    Shape,
-    shape_of,
-)
+from trio_gossip.testing.kit.random_faults import aiming
+from trio_gossip.testing.kit.random_faults.aiming import ROUTINE_SECONDS, Aim, Routine, Shapes
+from trio_gossip.testing.lines import Line, Shape
 
 BURST = [Shape("handler", word) for word in ("begins", "writes", "publishes", "answers")]
 FAULTS = 200
@@ -22,17 +18,58 @@ def due_aim(seed):
     return aim
 
 
-def shape(sentence, kind="call"):
-    return shape_of(kind, sentence, {"web-a", "web-b"})
+def shape(shapes, kind="call", template="does", **arguments):
+    return shapes.of(Line(0, kind, "web-a", template, arguments), {"web-a", "web-b"})
 
 
-def test_numbers_and_members_do_not_change_a_shape_but_other_words_do():
-    assert shape("calls 'pay/17' on web-a") == shape("calls 'pay/f3a9' on web-b")
-    assert shape("calls 'pay' on web-a") != shape("calls 'refund' on web-a")
+def words(count):
+    return ["x" * (length + 1) for length in range(count)]
+
+
+@pytest.mark.parametrize("argument", ["handler", "key", "text"])
+def test_numbers_and_peers_do_not_change_a_shape_but_other_words_do(argument):
+    shapes = Shapes()
+    first = shape(shapes, **{argument: "pay/17"}, peer="web-a")
+    assert first == shape(shapes, **{argument: "pay/f3a9"}, peer="web-b")
+    assert first != shape(shapes, **{argument: "refund/17"}, peer="web-a")
+
+
+def test_a_member_in_a_note_does_not_change_its_shape():
+    shapes = Shapes()
+    assert shape(shapes, text="pays web-a") == shape(shapes, text="pays web-b")
 
 
 def test_all_reasons_for_not_being_ready_are_one_shape():
-    assert shape("is not ready: joining", "ready") == shape("is ready", "ready")
+    shapes = Shapes()
+    assert shape(shapes, "ready", text="joining") == shape(shapes, "ready", "is ready")
+
+
+@pytest.mark.parametrize("argument", ["key", "path", "job", "topic", "text"])
+@pytest.mark.parametrize("name", ["{}", "user/{}", "{}:cart"])
+def test_the_names_of_many_users_become_one_shape(argument, name):
+    shapes = Shapes()
+    names = [name.format(user) for user in words(30)]
+    found = [shape(shapes, **{argument: name}) for name in names * 2]
+    assert len(set(found[: aiming.VARIANTS_MAX])) == aiming.VARIANTS_MAX
+    assert len(set(found[aiming.VARIANTS_MAX :])) == 1
+
+
+def test_many_users_hide_neither_another_key_nor_a_handler():
+    shapes = Shapes()
+    users = {shape(shapes, key=f"user/{user}") for user in words(30)}
+    assert shape(shapes, key="leader") not in users
+    assert len({shape(shapes, handler=name) for name in words(30)}) == 30
+
+
+def test_words_beyond_the_limit_of_places_are_not_remembered(monkeypatch):
+    monkeypatch.setattr(aiming, "PLACES_MAX", 1)
+    shapes = Shapes()
+    assert shape(shapes, key="user/ann") == shape(shapes, key="user/bob")
+
+
+def test_a_note_that_is_not_unicode_has_a_rank():
+    note = Shape("note", "{text}", "caf\udce9")
+    assert due_aim(0).takes(note, [note])
 
 
 def test_each_line_of_a_burst_is_taken_as_often_as_the_first():

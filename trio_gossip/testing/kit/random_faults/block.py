@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 import random
 from contextlib import ExitStack, asynccontextmanager, contextmanager
-from typing import TYPE_CHECKING, Final, NamedTuple, cast
+from typing import TYPE_CHECKING, Final, cast
 
 import attrs
 import trio
@@ -18,13 +18,7 @@ from trio_gossip._runtime.exceptions import raise_unwrapped
 from trio_gossip.testing.kit.drawn_faults import DrawnFault
 from trio_gossip.testing.kit.members import AGREEMENT, POLL_SECONDS
 from trio_gossip.testing.kit.programs import Phase
-from trio_gossip.testing.kit.random_faults.aiming import (
-    ROUTINE_SECONDS,
-    Aim,
-    Routine,
-    Shape,
-    shape_of,
-)
+from trio_gossip.testing.kit.random_faults.aiming import ROUTINE_SECONDS, Aim, Routine, Shapes
 from trio_gossip.testing.kit.random_faults.effects import disturb
 from trio_gossip.testing.kit.random_faults.kinds import (
     OF_LINKS,
@@ -34,6 +28,7 @@ from trio_gossip.testing.kit.random_faults.kinds import (
 )
 from trio_gossip.testing.kit.random_faults.outages import Outage, Outages
 from trio_gossip.testing.kit.random_faults.plans import DELAYS, Relation, draw_plans
+from trio_gossip.testing.lines import Line
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Callable, Generator, Mapping
@@ -41,6 +36,7 @@ if TYPE_CHECKING:
     from trio_gossip.testing.kit.random_faults.interface import Network, Stop
     from trio_gossip.testing.kit.random_faults.kinds import FaultKind
     from trio_gossip.testing.kit.random_faults.plans import Plan
+    from trio_gossip.testing.lines import Shape
 
 REST_SECONDS: Final = 1.0
 """Maximum seconds from when a fault could strike until it is due. Without a rest, a busy program
@@ -55,13 +51,6 @@ FIRST_FAULT_SECONDS: Final = REST_SECONDS + ROUTINE_SECONDS + DELAYS[1]
 
 _OWN_LINES: Final = ("start", "ready", "warning")
 """The kinds of line that the faults themselves cause, whatever the program does."""
-
-
-class _Line(NamedTuple):
-    """A line of the story that a fault has taken."""
-
-    member: str
-    sentence: str
 
 
 class RandomFaults:
@@ -86,8 +75,9 @@ class RandomFaults:
         self._at_once = at_once
         self._outages = Outages(network, members, at_once, whole_hosts=whole_hosts)
         self._limits = _limits(network, self._outages.members, kinds, up_to)
+        self._shapes = Shapes()
         self._routine = Routine()
-        self._offer: Callable[[_Line, Shape], None] | None = None
+        self._offer: Callable[[Line, Shape], None] | None = None
         """Gets each line and its shape, for the fault that waits for its moment."""
         self._is_blind = True
         """Whether the programs have told no line at all."""
@@ -145,18 +135,18 @@ class RandomFaults:
 
     # -- finding a fault's moment -------------------------------------------------------
 
-    def _hear(self, kind: str, member: str, sentence: str) -> None:
-        if member in self._outages.members:
+    def _hear(self, line: Line) -> None:
+        if line.member in self._outages.members:
             now = trio.current_time()
-            if kind not in _OWN_LINES:
+            if line.kind not in _OWN_LINES:
                 self._is_blind = False
-                if self._network.phase(member) is Phase.SERVING:
+                if self._network.phase(line.member) is Phase.SERVING:
                     self._heard_at = now
                     self._is_silent = False
-            shape = shape_of(kind, sentence, self._network.members())
+            shape = self._shapes.of(line, self._network.members())
             self._routine.advance(now)
             if self._offer is not None:
-                self._offer(_Line(member, sentence), shape)
+                self._offer(line, shape)
             self._routine.add(shape, now)
 
     async def _inject_faults(self, nursery: trio.Nursery) -> None:
@@ -195,12 +185,12 @@ class RandomFaults:
             members = [name for name in members if (name in self._last.victims) == is_on_top]
         return [name for name in members if self._outages.may_hit(name, plan.kind)]
 
-    async def _wait_for_line(self, plan: Plan, held: ExitStack) -> _Line | None:
+    async def _wait_for_line(self, plan: Plan, held: ExitStack) -> Line | None:
         """Return the line at which a fault strikes, or None if none has come in its time."""
         aim = Aim(plan.seed)
-        taken: _Line | None = None
+        taken: Line | None = None
 
-        def offer(line: _Line, shape: Shape) -> None:
+        def offer(line: Line, shape: Shape) -> None:
             nonlocal taken
             if aim.takes(shape, self._routine.shapes) and line.member in self._targets(plan):
                 taken = line
@@ -299,7 +289,7 @@ class RandomFaults:
         outage.ended.set()
         for name in stops:
             # The story has no line before the member opens, but the program may have a window.
-            self._hear("start", name, "starts")
+            self._hear(Line(trio.current_time(), "start", name, "starts"))
 
         await _poll(lambda: self._what_lacks(outage) is None)
         self._outages.open.remove(outage)

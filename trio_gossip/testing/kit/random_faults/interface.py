@@ -10,6 +10,7 @@ if TYPE_CHECKING:
 
     from trio_gossip.testing.kit.drawn_faults import DrawnFaults
     from trio_gossip.testing.kit.programs import Phase
+    from trio_gossip.testing.lines import Line
 
 
 class Stop(Protocol):
@@ -39,7 +40,7 @@ class Network(Protocol):
     # -- looking ------------------------------------------------------------------------
 
     def watching(
-        self, listener: Callable[[str, str, str], None], has_fault: Callable[[], bool]
+        self, listener: Callable[[Line], None], has_fault: Callable[[], bool]
     ) -> AbstractContextManager[object]:
         """Pass on each line of the story, and skip no calendar time while there is a fault."""
         ...
