@@ -39,6 +39,9 @@ class Checks:
 class Ours(Checks, everyday_process.Ours):
     """The manual's recipe, from the checkout that is measured."""
 
+    def _settings(self):
+        return {"tags": {"role": "worker"}}
+
     async def prepare(self, names, topics):
         await super().prepare(names, topics)
         recipes = runpy.run_path(Path(checkout, "docs", "examples", "recipes.py"))

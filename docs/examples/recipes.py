@@ -1,4 +1,8 @@
-"""Replacements for some uses of Redis, on asyncio. The page "Coming from Redis" explains them."""
+"""Replacements for some uses of Redis, on asyncio. The page "Coming from Redis" introduces them.
+
+Each recipe's limits are in its docstrings. Start the members that call a ``serve_`` function with
+``tags={"role": "worker"}``.
+"""
 
 import asyncio
 import hashlib
@@ -7,6 +11,10 @@ import os
 import secrets
 
 from trio_gossip import PeerUnreachableError
+
+# Without a tag, agents and scripts would own keys too. Calls for those keys would take a detour,
+# and would fail while such a member hangs.
+WORKERS = "role=worker"
 
 TOKEN_SECONDS = 3600  # at least as long as a token is valid
 
@@ -32,6 +40,14 @@ SESSION_SECRET = os.environ.get("SESSION_SECRET", "")  # the same on all workers
 
 
 async def log_in(cluster, user):
+    """Return the id of a session that ends after IDLE_SECONDS without a request.
+
+    A login succeeds even if members are late. Until they have the session, they treat its user as
+    logged out. On a member that is cut off, this raises PeerUnreachableError.
+
+    You can safely change IDLE_SECONDS in a deploy. A higher value applies only to new logins.
+    SESSION_SECRET signs the ids, so changing it logs everybody out.
+    """
     check_ready(cluster)
     sessions = cluster.expiring("sessions", ttl=IDLE_SECONDS)
     session_id = sign(f"{IDLE_SECONDS}.{secrets.token_urlsafe()}")
@@ -41,6 +57,11 @@ async def log_in(cluster, user):
 
 
 def get_user(cluster, session_id):
+    """Return the session's user or None, and renew the session.
+
+    A renewal writes the whole value again, so keep data that changes, such as a cart, in your
+    database.
+    """
     check_ready(cluster)
     if not is_signed(session_id):
         return None
@@ -55,6 +76,11 @@ def get_user(cluster, session_id):
 
 
 async def log_out(cluster, session_id):
+    """Delete the session, and record the logout in a separate map.
+
+    Deleting is not enough: another worker may renew the session at the same moment, and that write
+    can undo the deletion. If this raises UnconfirmedError, the caller should try again.
+    """
     if not is_signed(session_id):
         return  # a made-up id must take no room
     sessions = cluster.expiring("sessions", ttl=IDLE_SECONDS)
@@ -86,7 +112,28 @@ def is_signed(session_id):
 
 
 def serve_rate_limit(cluster, requests, seconds):
-    """Count the requests of the clients that this member owns, in fixed windows."""
+    """Count the requests of the clients that this member owns, in fixed windows.
+
+    Call this once on each worker, and ``is_allowed`` in each request.
+
+    The owner counts in memory. It writes the count to all members at a window's first request,
+    after each twentieth of the limit, and at the limit. So a window takes at most 21 writes, and
+    most checks of a busy client cost only a call, whatever the size of the cluster. With a limit of
+    up to 20, or one request in each window, each allowed request still costs a write.
+
+    The count is exact as long as the client's owner does not change. The next owner goes on from
+    the last write that it has, and keeps the window's end. So the count can be too low, but never
+    too high:
+
+    - If the owner stops, or a new member takes the client over, the count misses less than a
+      twentieth of the limit: 4 requests of 100, and none with a limit of up to 20. It also misses
+      the requests of the few milliseconds in which the last write travels.
+    - In a deploy, the owner can change several times.
+    - If the owner crashes, the count also misses any writes that had reached no peer.
+    - In a partition, it misses all requests on the other side, which has its own owner.
+
+    Each client takes one key, and its owner forgets a window soon after its end.
+    """
     windows = cluster.expiring("rate-windows", ttl=seconds)
     unwritten = {}  # requests that only this member knows of, by window
 
@@ -111,7 +158,15 @@ def serve_rate_limit(cluster, requests, seconds):
 
 
 async def is_allowed(cluster, client):
-    return await cluster.ask_owner_json(client, "rate-limit", client, timeout=1)
+    """Count a request, and return whether it is within the client's limit.
+
+    If the owner crashes, calls in flight raise PeerUnreachableError. An owner that hangs gives
+    CallTimeoutError. Decide whether to allow those requests.
+
+    This also raises for new clients while the expiring maps are full. So count by account, and not
+    by a value that a client can invent.
+    """
+    return await cluster.ask_owner_json(client, "rate-limit", client, tag=WORKERS, timeout=1)
 
 
 def hash_key(text):
@@ -123,7 +178,18 @@ CODE_SECONDS = 600
 
 
 def serve_codes(cluster):
-    """Redeem the codes that this member owns. Call this once on each member."""
+    """Redeem the codes that this member owns. Call this once on each worker.
+
+    A code can work twice whenever two members act as its owner:
+
+    - In a partition, each side has its own owner, and each accepts the code once. With a quorum, a
+      side without the majority stops accepting codes, but only after a few seconds.
+    - While the owner changes, as in a deploy or after a crash, the new owner may get a call before
+      it has heard of the old owner's deletion.
+    - An owner that resumes after a long pause answers from its old copy for a moment.
+
+    For a code that must never work twice, use your database or strict_codes.py.
+    """
     codes = cluster.expiring("codes", ttl=CODE_SECONDS)
 
     @cluster.answers_json("redeem")
@@ -146,9 +212,12 @@ async def issue_code(cluster, user):
 
 
 async def redeem_code(cluster, code):
-    """Return the code's user, or None if the code is unknown, used or expired."""
+    """Return the code's user, or None if the code is unknown, used or expired.
+
+    If this raises, the code may be used up. Refuse the request, and let the client get a new code.
+    """
     key = hash_key(code)
-    return await cluster.ask_owner_json(key, "redeem", key, timeout=5)
+    return await cluster.ask_owner_json(key, "redeem", key, tag=WORKERS, timeout=5)
 
 
 def serve_thumbnails(cluster, make_thumbnail):
@@ -158,13 +227,23 @@ def serve_thumbnails(cluster, make_thumbnail):
 
 
 async def get_thumbnail(cluster, image):
-    return await cluster.ask_any(
-        "role=worker", "thumbnail", image, wait=True, again=True, timeout=60
-    )
+    """Have a worker make a thumbnail, and wait for it.
+
+    A deploy loses or repeats nothing, if each task ends within ``drain_timeout``. If a worker
+    crashes, its tasks are repeated on another. A crash of the caller loses its tasks.
+    """
+    return await cluster.ask_any(WORKERS, "thumbnail", image, wait=True, again=True, timeout=60)
 
 
 def serve_rooms(cluster):
-    """Apply each move on the room's owner, and keep the room in the shared state."""
+    """Apply each move on the room's owner, and keep the room in the shared state.
+
+    The rooms survive a deploy, but a move that was accepted can be lost. It can be overwritten
+    while two workers serve its room: for milliseconds when the owner changes, and for longer in a
+    partition or after a pause. A crash loses the moves that had not reached another member.
+
+    ``cluster.shared`` holds only a limited number of small values, so delete old rooms.
+    """
 
     @cluster.answers_json("move")
     async def move(request):
@@ -175,7 +254,8 @@ def serve_rooms(cluster):
 
 
 async def make_move(cluster, room, move):
-    return await cluster.ask_owner_json(room, "move", {"room": room, "move": move}, timeout=5)
+    request = {"room": room, "move": move}
+    return await cluster.ask_owner_json(room, "move", request, tag=WORKERS, timeout=5)
 
 
 def new_session_id(cluster):
@@ -184,6 +264,11 @@ def new_session_id(cluster):
 
 
 async def ask_session(cluster, session_id, text):
-    """Call the handler "session" on the worker that holds the session."""
+    """Call the handler "session" on the worker that holds the session.
+
+    A deploy or a crash ends that worker's sessions. This then raises MemberGoneError, so tell the
+    client to start again. A client can put any member's name into an id, so the handler must check
+    that the session exists and belongs to the user.
+    """
     worker = session_id.rpartition(":")[0]
     return await cluster.ask_json(worker, "session", {"id": session_id, "text": text}, timeout=5)

@@ -1,4 +1,7 @@
-"""Revoke the token whose id is the argument, and fail if no server has confirmed that."""
+"""Revoke the token whose id is the argument, and fail if no server has confirmed that.
+
+The script reads TRIO_GOSSIP_JOIN and TRIO_GOSSIP_KEY, and exits with 1 if it has reached no server.
+"""
 
 import asyncio
 import os

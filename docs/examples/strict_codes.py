@@ -1,4 +1,15 @@
-"""Single-use codes that never win twice, because one SQLite file on one host decides."""
+"""Single-use codes that never win twice, because one SQLite file on one host decides.
+
+Start that host's members with ``tags={"codes": "keeper"}``, and call ``keep_codes`` on each with
+the same path. They need SQLite 3.35 or later.
+
+One transaction deletes the row and returns its user, so no race, deploy, pause or partition gives a
+second winner. In return, that host is a single point of failure: ``issue_code`` and ``redeem_code``
+raise on a member that cannot reach it.
+
+Keep the file on a local disk, and never restore it from a backup, which would bring used codes
+back. If the file is lost, so are the open codes.
+"""
 
 import asyncio
 import secrets

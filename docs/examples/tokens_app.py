@@ -1,4 +1,10 @@
-"""Revoked tokens in a Flask application under gunicorn, which may stop all workers together."""
+"""Revoked tokens in a Flask application under gunicorn, which may stop all workers together.
+
+Run it with a store:
+
+    export TRIO_GOSSIP_STORE=/var/lib/shop/gossip.db
+    gunicorn tokens_app:app --bind 127.0.0.1:8000 --workers 2 --max-requests 1000
+"""
 
 import os
 

@@ -27,7 +27,7 @@ def test_each_copy_equals_its_source(page):
 @pytest.mark.parametrize(
     ("name", "copied"),
     [
-        ("start/from_redis.md", "def hash_key("),
+        ("start/from_redis.md", "async def revoke("),
         ("reference/settings.md", "| `floor_silent` |"),
         ("reference/counters.md", "| `topic_gap` |"),
     ],

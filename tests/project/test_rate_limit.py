@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import pytest
 import recipes
 
-from tests.project.test_recipes import NAMES, STOPS, owner, play, play_pair
+from tests.project.test_recipes import NAMES, STOPS, TAGS, owner, play, play_pair
 
 pytestmark = pytest.mark.long
 
@@ -40,6 +40,17 @@ def test_each_client_gets_exactly_its_limit_in_each_window(limit):
         assert await spend(caller, limit + 5, "bob") == limit - half
 
     play(lambda cluster: serve(cluster, limit), test)
+
+
+def test_an_agent_that_hangs_holds_up_no_check():
+    async def test(network, caller):
+        async with network.cluster("agent", join="caller"):
+            await network.wait_agreed()
+            client = find_client_of(caller, "agent")
+            with network.pause("agent"):
+                assert await spend(caller, 3, client) == 3
+
+    play(serve, test)
 
 
 @pytest.mark.parametrize(("limit", "writes"), [(20, 20), (100, 21)])
@@ -97,7 +108,7 @@ def test_a_deploy_fails_no_request_and_misses_under_a_twentieth_for_each_change_
 def test_an_owner_that_gets_a_client_back_counts_only_requests_of_this_window(pause, left):
     async def test(network, a, _):
         serve(a)
-        async with network.cluster("new", join=["a"]) as new:
+        async with network.cluster("new", join=["a"], tags=TAGS) as new:
             await network.wait_agreed()
             client = find_client_of(a, "new")
             await spend(a, 1, client)  # the newcomer has no handler yet

@@ -22,6 +22,7 @@ from trio_gossip import (
 from trio_gossip.testing import AsyncioNetwork
 
 NAMES = ("a", "b", "c")
+TAGS = {"role": "worker"}
 STOPS = pytest.mark.parametrize("stop", ["terminate", "crash"])
 
 
@@ -35,7 +36,7 @@ def play(serve, test):
     network = AsyncioNetwork()
 
     async def worker(name):
-        async with open_member(join=["caller"], tags={"role": "worker"}) as cluster:
+        async with open_member(join=["caller"], tags=TAGS) as cluster:
             serve(cluster)
             await asyncio.Event().wait()
 
@@ -52,11 +53,11 @@ def owner(cluster, key):
 
 
 def play_pair(test):
-    """Run a test with two members."""
+    """Run a test with two workers."""
     network = AsyncioNetwork()
 
     async def main():
-        async with network.clusters("a", "b") as (a, b):
+        async with network.clusters("a", "b", tags=TAGS) as (a, b):
             await test(network, a, b)
 
     network.run(main)
@@ -335,7 +336,7 @@ async def test_a_raced_delete_has_several_winners_and_the_recipe_for_codes_has_o
     async def delete(member, code):
         return member.expiring("codes", ttl=recipes.CODE_SECONDS).delete(recipes.hash_key(code))
 
-    async with gossip_network.clusters(*NAMES) as members:
+    async with gossip_network.clusters(*NAMES, tags=TAGS) as members:
         for member in members:
             recipes.serve_codes(member)
         for issuer in members:
@@ -361,7 +362,7 @@ def test_a_used_code_stays_used_when_its_owner_stops(stop):
 
 @pytest.mark.long
 async def test_each_side_of_a_partition_can_redeem_the_same_code(gossip_network):
-    async with gossip_network.clusters("a", "b", "c", "d") as members:
+    async with gossip_network.clusters("a", "b", "c", "d", tags=TAGS) as members:
         for member in members:
             recipes.serve_codes(member)
         code = await recipes.issue_code(members[0], "ann")
@@ -371,7 +372,7 @@ async def test_each_side_of_a_partition_can_redeem_the_same_code(gossip_network)
 
 
 async def test_deleting_a_missing_key_takes_a_record_but_a_made_up_code_takes_none(gossip_network):
-    async with gossip_network.cluster("a") as a:
+    async with gossip_network.cluster("a", tags=TAGS) as a:
         recipes.serve_codes(a)
         for code in ("", "made-up", "\ud800", "x" * 1000):
             assert await recipes.redeem_code(a, code) is None

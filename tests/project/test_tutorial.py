@@ -90,24 +90,28 @@ def test_step_4_loses_the_flag_in_a_crash_only_without_confirm(terminal):
     assert "{'beta': None}" in printed
 
 
-def test_steps_5_to_7_join_two_hosts_and_stop_a_deploy_with_a_wrong_key(terminal, tmp_path):
+def test_steps_5_to_7_join_three_hosts_and_stop_a_deploy_with_a_wrong_key(terminal, tmp_path):
     (folder := tmp_path / "other").mkdir()
+    (tmp_path / "third").mkdir()
     other = terminal.enter_context(Terminal(folder))
-    hosts = {"10.0.0.1": terminal.host, "10.0.0.2": other.host}
+    third = terminal.enter_context(Terminal(tmp_path / "third"))
+    hosts = {"10.0.0.1": terminal.host, "10.0.0.2": other.host, "10.0.0.3": third.host}
     script = re.sub(r"10\.0\.0\.\d", lambda found: hosts[found[0]], blocks(6, "sh")[0])
     script = script.replace("unset TRIO_GOSSIP_BIND", "export TRIO_GOSSIP_BIND=127.0.0.1")
     script = script.replace("--workers 3", "--workers 2")
     script = script.replace('sudo install -d -o "$USER" /', "mkdir -p ~/").replace("=/var", "=var")
     assert "\nexport TRIO_GOSSIP_BIND=" in script, "the test must stay on loopback"
     ((ready, _),) = split_session(blocks(7, "console")[0].replace("10.0.0.1", "127.0.0.1"))
-    for each in (terminal, other):
+    for each in (terminal, other, third):
         each.save("app.py", app_after(6))
         assert each.start(blocks(5, "sh")[0]).wait() == 0
     wrong, right = (each.folder.joinpath("cluster.keys").read_text() for each in (other, terminal))
-    (folder / "cluster.keys").write_text(right)
+    for each in (other, third):
+        each.save("cluster.keys", right)
     terminal.run(script)
+    third.run(script)
     server = other.run(script)
-    wait_for_output(terminal, "trio-gossip members", "4 of 4")
+    wait_for_output(terminal, "trio-gossip members", "6 of 6")
     terminal.curl(PUT)
     other.curl_until(GET, 200, FLAG)
     check_chat(terminal.host, other.host)

@@ -1,3 +1,9 @@
+"""A dictionary in each process, which the other processes invalidate.
+
+Start ``follow_invalidations`` as a task before you fill the dictionary, and call ``invalidate``
+after each write to the database. A Gap means that an invalidation may be missing.
+"""
+
 from trio_gossip import Gap
 
 

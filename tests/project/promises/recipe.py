@@ -21,6 +21,11 @@ class Recipe:
         (code,) = [block for block in blocks if words in block]
         return cls(page, code)
 
+    @classmethod
+    def read(cls, example):
+        """Return a whole file of examples, which a page links to."""
+        return cls(example, (DOCS / example).read_text())
+
     def without(self, safeguard, *, instead=""):
         """Return the recipe without a piece of its text, which must occur exactly once."""
         assert self.code.count(safeguard) == 1, f"{self.page} has changed: adapt the control"

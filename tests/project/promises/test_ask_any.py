@@ -13,8 +13,7 @@ from tests.project.promises.recipe import Recipe
 from tests.project.promises.verdicts import check_most, check_never, find_broken_promise
 from trio_gossip import GossipError, open_member
 
-WORKER = Recipe.find("start/from_redis.md", "def serve_thumbnails(")
-CALLER = Recipe.find("start/from_redis.md", "async def get_thumbnail(")
+RECIPES = Recipe.read("examples/recipes.py")
 NAMES = ["worker-1", "worker-2", "worker-3"]
 
 FAILED = "a task got no thumbnail"
@@ -35,7 +34,7 @@ class Thumbnails:
 
     async def worker(self, _name):
         async with open_member(join=["web"], tags={"role": "worker"}) as cluster:
-            WORKER.define().serve_thumbnails(cluster, self._make_thumbnail)
+            RECIPES.define().serve_thumbnails(cluster, self._make_thumbnail)
             await trio.sleep_forever()
 
     async def send_requests(self, web, seconds):
@@ -93,21 +92,21 @@ async def play_crashes(network, caller):
 
 @pytest.mark.history(8, quick=0)
 async def test_a_deploy_loses_and_repeats_no_task(gossip_network):
-    await play_deploys(gossip_network, CALLER)
+    await play_deploys(gossip_network, RECIPES)
 
 
 @pytest.mark.long
 def test_a_deploy_fails_a_call_by_name():
-    by_name = CALLER.without("ask_any(", instead="ask(").without(" wait=True, again=True,")
+    by_name = RECIPES.without("ask_any(", instead="ask(").without(" wait=True, again=True,")
     by_name = by_name.without('"role=worker"', instead='"worker-1"')
     find_broken_promise(FAILED, play_deploys, by_name)
 
 
 @pytest.mark.history(8, quick=0)
 async def test_a_crash_of_a_worker_loses_no_task(gossip_network):
-    await play_crashes(gossip_network, CALLER)
+    await play_crashes(gossip_network, RECIPES)
 
 
 @pytest.mark.long
 def test_without_again_a_crash_of_a_worker_loses_a_task():
-    find_broken_promise(FAILED, play_crashes, CALLER.without(" again=True,"))
+    find_broken_promise(FAILED, play_crashes, RECIPES.without(" again=True,"))

@@ -13,7 +13,7 @@ from tests.project.promises.recipe import Recipe
 from tests.project.promises.verdicts import check_most, check_never, find_broken_promise
 from trio_gossip import open_member
 
-INVALIDATION = Recipe.find("start/from_redis.md", "async def follow_invalidations(")
+INVALIDATION = Recipe.read("examples/chat/cache.py")
 NAMES = ["web-1", "web-2", "web-3"]
 
 STOPS = ("crash", "terminate")
