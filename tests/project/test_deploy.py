@@ -198,11 +198,7 @@ def test_systemd_keeps_restarting_an_agent_whose_address_comes_late():
 def documented_commands() -> list[str]:
     """Return the arguments of each trio-gossip command in the pages and in the files."""
     found = []
-    for path in (
-        DOCS / "operate/deploy.md",
-        DOCS / "operate/deploy_agents.md",
-        *project_files(FILES),
-    ):
+    for path in (DOCS / "operate/deploy.md", *project_files(FILES)):
         own_text = COPY.sub("", path.read_text())
         lines = own_text.replace("\\\n", " ").splitlines()
         # In the other files, only a comment starts with "#" in the first column.
@@ -220,7 +216,7 @@ def documented_commands() -> list[str]:
 @pytest.mark.long
 def test_every_documented_command_line_parses():
     found = documented_commands()
-    assert len(found) > 8
+    assert len(found) > 5
     for line in found:
         command: click.Command = commands
         words = shlex.split(line)

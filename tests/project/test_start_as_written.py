@@ -4,6 +4,8 @@ The kit's members take no user's key, so it cannot show that one lacks a key or 
 """
 
 import os
+import re
+import shlex
 import subprocess
 import sys
 from base64 import b64encode
@@ -106,3 +108,28 @@ def test_a_snippet_opens_its_member(page, count, tmp_path):
     program = f"open_database = contextlib.nullcontext\nasync def main():\n{body}trio.run(main)\n"
     Keyring([Key.generate()]).save(tmp_path / "cluster.keys")
     assert start_on_hosts(tmp_path, program, count) == ["started\n"] * count
+
+
+BESIDE_AN_AGENT = """
+import os, sys
+
+if name == "web-3":
+    os.execv(sys.executable, [sys.executable, "-m", "trio_gossip", *{arguments}])
+
+async def main():
+    async with trio_gossip.open_member(env=True):
+        await trio.sleep_forever()
+
+trio.run(main)
+"""
+
+
+def test_an_agent_with_the_applications_variables_is_its_third_host(tmp_path):
+    page = (DOCS / "operate/deploy.md").read_text("utf-8")
+    exports = shlex.split(" ".join(re.findall(r"(?m)^\$ export (.+)", page)))
+    variables = dict(each.split("=") for each in exports) | {"TRIO_GOSSIP_KEYRING": "cluster.keys"}
+    Keyring([Key.generate()]).save(tmp_path / "cluster.keys")
+    (command,) = re.findall(r"(?m)^\$ trio-gossip (agent .+)", page)
+    program = BESIDE_AN_AGENT.format(arguments=command.split())
+    *workers, _agent = start_on_hosts(tmp_path, program, 3, **variables)
+    assert workers == ["started\n"] * 2

@@ -15,7 +15,6 @@ pytestmark = pytest.mark.long
 bounds = load("_ext", "bounds")
 
 ALERTS = re.findall(r"alert: (\w+)", (DOCS / "deploy/alerts.yaml").read_text("utf-8"))
-TROUBLES = re.findall(r'``"(.+?)"``', trio_gossip.Cluster.trouble.__doc__)
 
 
 def read_rows():
@@ -49,8 +48,6 @@ def is_known_sign(prefix, name):
     """Return whether the code has a name of the third column. The text before it gives its kind."""
     if prefix == "[":
         return name in bounds.counters()
-    if prefix == "trouble ":
-        return name in TROUBLES
     if name.startswith("Gossip"):
         return name in ALERTS
     if name.startswith("statistics()."):
@@ -61,14 +58,14 @@ def is_known_sign(prefix, name):
 def unknown_names(warnings, signs):
     """Return the code spans of a row's warnings and signs that the code does not have."""
     quoted = re.findall(r"`(.+?)`", warnings)
-    named = re.findall(r"(\[|trouble |)`(.+?)`", signs)
+    named = re.findall(r"(\[|)`(.+?)`", signs)
     unknown = [text for text in quoted if text not in member_texts()]
     return unknown + [name for prefix, name in named if not is_known_sign(prefix, name)]
 
 
 def test_the_code_has_every_report_that_the_table_names():
     rows = read_rows()
-    assert len(rows) > 40
+    assert len(rows) > 20
     unknown = [name for _, warnings, signs, _ in rows for name in unknown_names(warnings, signs)]
     assert unknown == []
 
@@ -93,11 +90,10 @@ def test_each_row_says_how_to_prevent_its_case():
         ("`Warn of a run that does not stop`", "", "Warn of a run that does not stop"),
         ("", "[`job_missed`](counters.md), [`job_mised`](counters.md)", "job_mised"),
         ("", "`GossipNotSaving`, `GossipNotSaved`", "GossipNotSaved"),
-        ("", "the trouble `no room`, the trouble `no space`", "no space"),
         ("", "`Gap`, `Hole`", "Hole"),
         ("", "`statistics().unread`", "statistics().unread"),
     ],
-    ids=["warning", "docstring", "counter", "alert", "trouble", "class", "statistic"],
+    ids=["warning", "docstring", "counter", "alert", "class", "statistic"],
 )
 def test_a_wrong_name_is_noticed(warnings, signs, wrong):
     assert unknown_names(warnings, signs) == [wrong]

@@ -2,7 +2,8 @@
 # Allow time to drain and leave the cluster: docker run --init --stop-timeout 30 my-program
 FROM python:3.13 AS build
 ARG SOURCE
-# Add the other dependencies of your program here.
+# Add the other dependencies of your program here. For commands such as "members", add the extra cli
+# and set TRIO_GOSSIP_CONTROL=true.
 RUN python -m venv /opt/venv \
     && /opt/venv/bin/pip install --no-cache-dir \
     "${SOURCE:?pass --build-arg SOURCE=git+https://HOST/PATH}" "trio-gossip[web]"

@@ -1,3 +1,8 @@
+# A patch for the StatefulSet of ../kubernetes.yaml: the agents as the application's quorum.
+#
+# Keep that file's podManagementPolicy and publishNotReadyAddresses, because no agent becomes ready
+# until it has found another. If the agents get a NetworkPolicy, admit all members, for both UDP and
+# TCP. To scrape them, add gossip.default.svc.cluster.local to the names in ../web/prometheus.yaml.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -12,7 +17,7 @@ spec:
       containers:
         - name: agent
           env:
-            - name: TRIO_GOSSIP_QUORUM
+            - name: TRIO_GOSSIP_QUORUM  # each agent's own name, and not that of the Service
               value: gossip-0.gossip gossip-1.gossip gossip-2.gossip
             - name: TRIO_GOSSIP_JOIN
               value: gossip-0.gossip gossip-1.gossip gossip-2.gossip web-members
