@@ -1,4 +1,4 @@
-"""Tests of how a test ends under pytest-timeout or Ctrl-C, and of the hint about ``random``."""
+"""Tests of how a test ends under pytest-timeout or Ctrl-C, and of the plugin's hints."""
 
 import re
 import sys
@@ -168,3 +168,29 @@ def test_only_a_test_that_has_used_random_is_told_to_seed_it(run, mark):
     assert "Failed: at the end" in jittery
     assert "random.seed" not in steady
     assert "begin with random.seed(gossip_network.seed)\nthe story" in jittery
+
+
+SEARCHES = """
+from trio_gossip import open_member
+
+@pytest.mark.MARK
+@pytest.mark.parametrize("notes", ["without", "with"])
+async def test_it(gossip_network, notes):
+    async def main(name):
+        async with open_member(name):
+            while True:
+                await trio.sleep(1)
+                if notes == "with":
+                    gossip_network.note("writes the order")
+
+    async with gossip_network.programs(main, "a"), gossip_network.random_faults():
+        await gossip_network.run_for(6)
+"""
+
+
+def test_the_summary_names_a_search_that_had_no_line_to_aim_at(run):
+    result = run(SEARCHES, "trio", "--gossip-seeds=2")
+    result.assert_outcomes(passed=4)
+    summary = result.stdout.str().partition("= blind searches =")[2]
+    assert "gossip_network.note(" in summary
+    assert re.findall(r"::(.+)", summary) == ["test_it[without] (2 seeds)"]

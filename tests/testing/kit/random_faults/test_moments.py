@@ -200,6 +200,49 @@ def test_a_busy_program_gets_a_rest_between_its_crashes():
     assert 5 < network.injected["crash"] < 25
 
 
+@pytest.mark.parametrize(("has_lines", "wait"), [(False, 0), (True, 3)])
+def test_a_fault_waits_for_its_line_only_if_the_program_tells_any(has_lines, wait, monkeypatch):
+    script(monkeypatch, *[plan("pause", seconds=0.1, lateness=0.2)] * 2)
+    network = GossipNetwork()
+    run_programs(network, ticking(network) if has_lines else idle, 8)
+    first, second = network._drawn.injected
+    assert second.time - first.time == pytest.approx(0.3 + wait, abs=0.1)
+    assert network._drawn.has_blind_block != has_lines
+
+
+def test_a_silent_program_that_begins_to_tell_lines_is_aimed_at_again(monkeypatch):
+    plans = [plan("pause", seconds=2, lateness=0), plan("pause", lateness=0.5)]
+    script(monkeypatch, *plans, at=[None, "commits"])
+    network = GossipNetwork()
+
+    async def main(name):
+        async with open_member(name, join=NAMES):
+            await anyio.sleep(4)
+            network.note("begins")
+            await anyio.sleep(3)
+            network.note("commits")
+            await anyio.sleep_forever()
+
+    run_programs(network, main, 9)
+    assert network._drawn.injected[1].moment.endswith(" commits")
+
+
+def test_a_cut_often_hits_exactly_one_link_and_sometimes_all(monkeypatch):
+    script(monkeypatch, *[plan("cut", seconds=0.05, lateness=0)] * 30)
+    network = GossipNetwork()
+
+    async def play():
+        async with network.clusters(*"abcde"), network.random_faults():
+            await network.run_for(8)
+
+    network.run(play)
+    links = [
+        len(fault.action.partition(" for")[0].split()) - 3 for fault in network._drawn.injected
+    ]
+    assert links.count(1) > len(links) / 3
+    assert 4 in links
+
+
 def test_the_report_says_if_the_end_of_the_block_has_cut_a_fault_short(monkeypatch):
     script(monkeypatch, plan("pause", seconds=1), plan("pause", seconds=40))
     network = GossipNetwork()

@@ -52,6 +52,15 @@ def test_thirty_seeds_plan_a_stop_on_each_usual_fault_and_each_on_a_crash():
     assert pairs >= {("crash", second) for second in kinds}
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["pause", "cut", "slow"])
+def test_thirty_seeds_hold_things_up_at_every_scale(kind):
+    kinds = ("crash", "terminate", "pause", "partition", "cut", "slow")
+    drawn = [plan for seed in range(30) for plan in plans(seed, kinds) if plan.kind == kind]
+    for low, high in pairwise((0.05, 0.3, 1.5, 5, 13, 45)):
+        assert any(low <= plan.seconds <= high for plan in drawn), (low, high)
+
+
 def test_a_stop_on_top_of_a_long_fault_is_brief():
     drawn = plans(1, ("crash", "partition"), count=40)
     assert max(plan.seconds for plan in drawn if plan.kind == "partition") > 15

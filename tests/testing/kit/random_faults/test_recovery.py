@@ -108,6 +108,38 @@ def test_members_without_programs_that_all_crash_find_each_other_again(new_netwo
     assert network.injected["restart"] == 3
 
 
+@ON_BOTH
+@pytest.mark.parametrize("kind", ["crash", "terminate", "pause"])
+@pytest.mark.parametrize(
+    ("whole_hosts", "at_once", "hit"), [(False, 1, 1), (True, 1, 2), (True, 2, 4)]
+)
+def test_a_whole_host_counts_as_one_victim_if_the_test_asks_for_it(
+    new_network, kind, whole_hosts, at_once, hit, monkeypatch
+):
+    script(monkeypatch, plan(kind, seconds=30, victims=3))
+    network = new_network()
+    hosts = {"10.0.0.1": ("a", "b"), "10.0.0.2": ("c", "d"), "10.0.0.3": ("e", "f")}
+
+    async def main(name):
+        async with open_member(name, cluster="shop", join=list(hosts)):
+            await anyio.sleep_forever()
+
+    async def play():
+        async with AsyncExitStack() as stack:
+            for host, names in hosts.items():
+                await stack.enter_async_context(network.programs(main, *names, host=host))
+            await network.wait_agreed()
+            async with network.random_faults(kind, at_once=at_once, whole_hosts=whole_hosts):
+                await network.run_for(5)
+                serving = set(network.serving)
+                assert len(serving) == 6 - hit
+                has_half_a_host = any(len(serving & set(pair)) == 1 for pair in hosts.values())
+                assert has_half_a_host != whole_hosts
+            assert len(network.serving) == 6
+
+    network.run(play)
+
+
 def test_a_victim_counts_until_it_is_ready(monkeypatch):
     script(monkeypatch, plan("crash"), plan("crash"))
     network = GossipNetwork()
