@@ -7,7 +7,6 @@ argument says what it is, so nothing has to parse a sentence.
 from __future__ import annotations
 
 import re
-from functools import lru_cache
 from typing import Final, NamedTuple
 
 import attrs
@@ -25,7 +24,8 @@ MASK: Final = "#"
 
 WORD: Final = re.compile(r"[\w.-]+")
 
-_DIGIT: Final = re.compile(r"\d")
+# The look-behind starts a match only where a word does, so a long word costs linear time.
+_WORD_WITH_DIGIT: Final = re.compile(r"(?<![\w.-])[\w.-]*\d[\w.-]*")
 
 _NAMES: Final = frozenset({"handler", "job", "key", "map", "path", "topic"})
 """The arguments that the program has named."""
@@ -51,13 +51,14 @@ def shortened(text: str, limit: int = TEXT_CHARACTERS) -> str:
 
 
 def _within_limits(arguments: dict[str, str]) -> dict[str, str]:
-    return {
-        name: shortened(value, NAME_CHARACTERS if name in _NAMES else TEXT_CHARACTERS)
-        for name, value in arguments.items()
-    }
+    for name, value in arguments.items():
+        if len(value) > NAME_CHARACTERS:
+            limit = NAME_CHARACTERS if name in _NAMES else TEXT_CHARACTERS
+            arguments[name] = shortened(value, limit)
+    return arguments
 
 
-@attrs.define(eq=False)
+@attrs.define(eq=False, on_setattr=attrs.setters.NO_OP)  # a hook would slow down every line
 class Line:
     """Something that a program or the test has done, or that a member has learned.
 
@@ -100,9 +101,4 @@ class Shape(NamedTuple):
 def shape_of(line: Line) -> Shape:
     """Return a line's template with its names or its free text, without words that have a digit."""
     names = [value for name, value in line.arguments.items() if name in _OF_SHAPE]
-    return Shape(line.kind, line.template, _without_numbers(" ".join(names)))
-
-
-@lru_cache(maxsize=1024)
-def _without_numbers(text: str) -> str:
-    return WORD.sub(lambda word: MASK if _DIGIT.search(word[0]) else word[0], text)
+    return Shape(line.kind, line.template, _WORD_WITH_DIGIT.sub(MASK, " ".join(names)))

@@ -67,6 +67,13 @@ def test_words_beyond_the_limit_of_places_are_not_remembered(monkeypatch):
     assert shape(shapes, key="user/ann") == shape(shapes, key="user/bob")
 
 
+def test_a_long_note_leaves_places_for_other_lines(monkeypatch):
+    monkeypatch.setattr(aiming, "PLACES_MAX", 50)
+    shapes = Shapes()
+    shape(shapes, text="word " * 100)
+    assert shape(shapes, key="user/ann") != shape(shapes, key="user/bob")
+
+
 def test_a_note_that_is_not_unicode_has_a_rank():
     note = Shape("note", "{text}", "caf\udce9")
     assert due_aim(0).takes(note, [note])
