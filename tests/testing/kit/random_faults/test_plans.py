@@ -61,6 +61,13 @@ def test_thirty_seeds_hold_things_up_at_every_scale(kind):
         assert any(low <= plan.seconds <= high for plan in drawn), (low, high)
 
 
+def test_some_seed_lets_the_members_recover_after_each_second_fault():
+    relations = [
+        [plan.relation for plan in plans(seed, ("crash", "partition"))] for seed in range(4)
+    ]
+    assert [Relation.AFTER, Relation.ON_TOP] * 4 in relations
+
+
 def test_a_stop_on_top_of_a_long_fault_is_brief():
     drawn = plans(1, ("crash", "partition"), count=40)
     assert max(plan.seconds for plan in drawn if plan.kind == "partition") > 15

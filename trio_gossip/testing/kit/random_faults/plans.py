@@ -50,11 +50,13 @@ class _Style(NamedTuple):
         long: The share of the faults that are long.
         overlapping: The share that overlap with the one before.
         hold: The range of seconds of those that are neither long nor a stop.
+        pile: The most faults that follow each other without a recovery.
     """
 
     long: float
     overlapping: float
     hold: tuple[float, float] = _SHORT_HOLD
+    pile: float = math.inf
 
 
 _BRIEF: Final = _Style(long=0, overlapping=0, hold=_BRIEF_HOLD)
@@ -62,6 +64,7 @@ _SHORT: Final = _Style(long=0, overlapping=0)
 _SHORT_PILES: Final = _Style(long=0, overlapping=0.75)
 _LONG: Final = _Style(long=0.6, overlapping=0)
 _LONG_PILES: Final = _Style(long=0.6, overlapping=0.75)
+_LONG_PAIRS: Final = _Style(long=1, overlapping=1, pile=2)
 
 _TURNS: Final[Mapping[FaultKind, tuple[_Style, ...]]] = {
     # A stop does its harm at once, but needs many tries to hit a narrow window.
@@ -69,10 +72,11 @@ _TURNS: Final[Mapping[FaultKind, tuple[_Style, ...]]] = {
     "terminate": (_SHORT_PILES, _LONG),
     # A frozen process does its harm when it resumes, which a crash on top would prevent. It too
     # has to hit a window, and only the program knows for how long, so each scale has its turns.
-    "pause": (_SHORT, _LONG, _BRIEF, _LONG, _SHORT, _LONG_PILES, _LONG, _SHORT),
+    "pause": (_SHORT, _LONG, _BRIEF, _LONG, _SHORT, _LONG, _SHORT),
     "hang": (_LONG, _SHORT, _LONG_PILES),
     # A process that is cut off has data that no other has, and lacks theirs when it starts.
-    "partition": (_LONG_PILES, _LONG, _LONG_PILES, _SHORT, _LONG_PILES, _LONG_PILES),
+    # In pairs, it carries on with that start, which a second restart would wipe out.
+    "partition": (_LONG_PILES, _LONG_PAIRS, _LONG, _LONG_PAIRS, _LONG_PILES, _SHORT, _LONG_PAIRS),
     # What a link has held up arrives late, after a timeout or after something newer.
     "cut": (_SHORT, _LONG, _BRIEF, _LONG_PILES, _SHORT),
     "slow": (_SHORT, _LONG_PILES, _BRIEF, _SHORT),
@@ -124,13 +128,15 @@ def draw_plans(
     block = math.ceil(numbers_used / NUMBERS_PER_BLOCK)
     kinds = list(limits)
     main_kind, style = _take_turn(seed + block, kinds)
-    last_kind: FaultKind | None = None
+    last_kind = main_kind
+    pile = 0
     for number in count(block * NUMBERS_PER_BLOCK + 1):
         rng = random.Random(f"{seed} fault {number}")
         relation = Relation.AFTER
         kind = main_kind
-        if last_kind is not None and rng.random() < style.overlapping:
+        if 0 < pile < style.pile and rng.random() < style.overlapping:
             relation, kind = _draw_overlap(rng, last_kind, kinds, at_once)
+        pile = 1 if relation is Relation.AFTER else pile + 1
         # A stop on top of another fault is brief, so that the process starts during that fault.
         is_stop_on_top = relation is Relation.ON_TOP and kind in STOPS
         is_long = rng.random() < style.long and not is_stop_on_top
