@@ -13,13 +13,16 @@ import trio
 from trio_gossip._model.errors import JoinError
 from trio_gossip.testing.kit.members import _describe_mismatch, _sees
 from trio_gossip.testing.kit.programs import Phase
+from trio_gossip.testing.kit.steps import watching_steps
 from trio_gossip.testing.kit.supervisor import GRACE
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection, Generator
+    from contextlib import AbstractContextManager
 
     from trio_gossip._api.cluster import Cluster
     from trio_gossip.testing.kit.faults import Fault
+    from trio_gossip.testing.kit.steps import Stack
     from trio_gossip.testing.kit.supervisor import ProgramNetwork
     from trio_gossip.testing.kit.wire import Wire
     from trio_gossip.testing.lines import Line
@@ -48,6 +51,12 @@ class FaultAccess:
         finally:
             self._network._story.listener = None
             self._network._calendar.has_random_fault = lambda: False
+
+    def watching_steps(
+        self, listener: Callable[[str, Stack], None]
+    ) -> AbstractContextManager[None]:
+        """Connect a block to the tasks of the programs."""
+        return watching_steps(listener)
 
     def hosts(self) -> list[str]:
         """Return all hosts."""

@@ -227,6 +227,30 @@ def test_a_silent_program_that_begins_to_tell_lines_is_aimed_at_again(monkeypatc
     assert network._drawn.injected[1].moment.endswith(" commits")
 
 
+@ON_BOTH
+def test_without_lines_a_pause_still_lets_a_lock_expire_in_a_narrow_window(new_network):
+    """The lock is held for a fiftieth of the time, and is lost after a second."""
+
+    def has_lost_its_lock(seed):
+        network = new_network(seed)
+        held = []
+
+        async def main(name):
+            async with open_member(name, join=NAMES):
+                while True:
+                    await anyio.sleep(0.49)
+                    began = network.now
+                    await anyio.sleep(0.01)
+                    held.append(network.now - began)
+
+        run_programs(network, main, 20, "pause", up_to={"pause": 2})
+        assert network._drawn.has_blind_block
+        assert "waits at test_moments.py:" in reported(network)
+        return max(held) > 1
+
+    assert sum(map(has_lost_its_lock, range(4))) >= 2
+
+
 def test_a_cut_often_hits_exactly_one_link_and_sometimes_all(monkeypatch):
     script(monkeypatch, *[plan("cut", seconds=0.05, lateness=0)] * 30)
     network = GossipNetwork()

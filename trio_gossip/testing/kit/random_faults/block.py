@@ -6,9 +6,10 @@ and its victims, so that the later faults come much as they did.
 
 from __future__ import annotations
 
-import math
 import random
 from contextlib import ExitStack, asynccontextmanager, contextmanager
+from enum import Enum, auto
+from pathlib import Path
 from typing import TYPE_CHECKING, Final, cast
 
 import attrs
@@ -28,7 +29,7 @@ from trio_gossip.testing.kit.random_faults.kinds import (
 )
 from trio_gossip.testing.kit.random_faults.outages import Outage, Outages
 from trio_gossip.testing.kit.random_faults.plans import DELAYS, Relation, draw_plans
-from trio_gossip.testing.lines import Line
+from trio_gossip.testing.lines import Line, Shape
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Callable, Generator, Mapping
@@ -36,7 +37,7 @@ if TYPE_CHECKING:
     from trio_gossip.testing.kit.random_faults.interface import Network, Stop
     from trio_gossip.testing.kit.random_faults.kinds import FaultKind
     from trio_gossip.testing.kit.random_faults.plans import Plan
-    from trio_gossip.testing.lines import Shape
+    from trio_gossip.testing.kit.steps import Stack
 
 REST_SECONDS: Final = 1.0
 """Maximum seconds from when a fault could strike until it is due. Without a rest, a busy program
@@ -51,6 +52,17 @@ FIRST_FAULT_SECONDS: Final = REST_SECONDS + ROUTINE_SECONDS + DELAYS[1]
 
 _OWN_LINES: Final = ("start", "ready", "warning")
 """The kinds of line that the faults themselves cause, whatever the program does."""
+
+
+class _Cue(Enum):
+    """What the faults wait for. A fault that has waited in vain leaves the best that has come."""
+
+    LINES = auto()
+    """The lines of the story."""
+    STEPS = auto()
+    """Also the awaits of the programs, which do not show which of them matter."""
+    NONE = auto()
+    """Nothing: a fault strikes when it is due."""
 
 
 class RandomFaults:
@@ -81,10 +93,10 @@ class RandomFaults:
         """Gets each line and its shape, for the fault that waits for its moment."""
         self._is_blind = True
         """Whether the programs have told no line at all."""
-        self._heard_at = -math.inf
-        """When a serving program has last told a line."""
-        self._is_silent = False
-        """Whether a fault has waited without any such line. The next ones then do not wait."""
+        self._cue = _Cue.LINES
+        self._best_cue = _Cue.NONE
+        """The best that serving programs have given since the waiting fault became due."""
+        self._stacks: dict[Stack, Shape] = {}
         self._last: Outage | None = None
         self._drawing = trio.CancelScope()
         self._finishing = trio.Event()
@@ -136,18 +148,35 @@ class RandomFaults:
     # -- finding a fault's moment -------------------------------------------------------
 
     def _hear(self, line: Line) -> None:
-        if line.member in self._outages.members:
-            now = trio.current_time()
-            if line.kind not in _OWN_LINES:
-                self._is_blind = False
-                if self._network.phase(line.member) is Phase.SERVING:
-                    self._heard_at = now
-                    self._is_silent = False
-            shape = self._shapes.of(line, self._network.members())
-            self._routine.advance(now)
-            if self._offer is not None:
-                self._offer(line, shape)
-            self._routine.add(shape, now)
+        if line.member not in self._outages.members:
+            return
+        if line.kind not in _OWN_LINES:
+            self._is_blind = False
+            if self._network.phase(line.member) is Phase.SERVING:
+                self._cue = _Cue.LINES
+                self._best_cue = _Cue.LINES
+        self._pass_on(line, self._shapes.of(line, self._network.members()))
+
+    def _hear_step(self, name: str, stack: Stack) -> None:
+        if name not in self._outages.members:
+            return
+        if self._best_cue is _Cue.NONE:
+            self._best_cue = _Cue.STEPS
+        if self._cue is _Cue.LINES:
+            return
+        self._cue = _Cue.STEPS
+        # By order of appearance, so that a line that is added for debugging moves no fault.
+        shape = self._stacks.setdefault(stack, Shape("step", "", str(len(self._stacks))))
+        code, number = stack[-1]
+        place = {"text": f"{Path(code.co_filename).name}:{number}"}
+        self._pass_on(Line(trio.current_time(), "step", name, "waits at {text}", place), shape)
+
+    def _pass_on(self, line: Line, shape: Shape) -> None:
+        now = trio.current_time()
+        self._routine.advance(now)
+        if self._offer is not None:
+            self._offer(line, shape)
+        self._routine.add(shape, now)
 
     async def _inject_faults(self, nursery: trio.Nursery) -> None:
         drawn = self._network.drawn
@@ -199,7 +228,9 @@ class RandomFaults:
                 if not plan.delay and self._network.drawn.is_selected(plan.number):
                     held.enter_context(self._network.hold_traffic(line.member))
 
-        with trio.CancelScope() as scope:
+        with trio.CancelScope() as scope, ExitStack() as watches:
+            if self._is_blind or self._cue is not _Cue.LINES:
+                watches.enter_context(self._network.watching_steps(self._hear_step))
             self._offer = offer
             try:
                 await self._let_time_run_out(plan, aim)
@@ -221,10 +252,10 @@ class RandomFaults:
             await last.ended.wait()
         await trio.sleep(plan.lateness * REST_SECONDS)
         aim.is_due = True
-        if not self._is_silent:
-            began = trio.current_time()
+        if self._cue is not _Cue.NONE:
+            self._best_cue = _Cue.NONE
             await trio.sleep(ROUTINE_SECONDS)
-            self._is_silent = self._heard_at < began
+            self._cue = self._best_cue
 
     def _add_victims(self, plan: Plan, first: str, rng: random.Random) -> list[str]:
         """Return the victims of a fault: as many members or whole hosts as its plan has."""

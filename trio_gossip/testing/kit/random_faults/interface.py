@@ -10,6 +10,7 @@ if TYPE_CHECKING:
 
     from trio_gossip.testing.kit.drawn_faults import DrawnFaults
     from trio_gossip.testing.kit.programs import Phase
+    from trio_gossip.testing.kit.steps import Stack
     from trio_gossip.testing.lines import Line
 
 
@@ -43,6 +44,12 @@ class Network(Protocol):
         self, listener: Callable[[Line], None], has_fault: Callable[[], bool]
     ) -> AbstractContextManager[object]:
         """Pass on each line of the story, and skip no calendar time while there is a fault."""
+        ...
+
+    def watching_steps(
+        self, listener: Callable[[str, Stack], None]
+    ) -> AbstractContextManager[object]:
+        """Pass on a member's name and a stack, whenever a task of its program begins to wait."""
         ...
 
     def hosts(self) -> list[str]:
