@@ -50,13 +50,14 @@ class _Style(NamedTuple):
         long: The share of the faults that are long.
         overlapping: The share that overlap with the one before.
         hold: The range of seconds of those that are neither long nor a stop.
-        pile: The most faults that follow each other without a recovery.
+        is_paired: Whether the faults overlap only in pairs, of a stop and something else. The
+            process then carries on with what happened at its start, which another would wipe out.
     """
 
     long: float
     overlapping: float
     hold: tuple[float, float] = _SHORT_HOLD
-    pile: float = math.inf
+    is_paired: bool = False
 
 
 _BRIEF: Final = _Style(long=0, overlapping=0, hold=_BRIEF_HOLD)
@@ -64,22 +65,22 @@ _SHORT: Final = _Style(long=0, overlapping=0)
 _SHORT_PILES: Final = _Style(long=0, overlapping=0.75)
 _LONG: Final = _Style(long=0.6, overlapping=0)
 _LONG_PILES: Final = _Style(long=0.6, overlapping=0.75)
-_LONG_PAIRS: Final = _Style(long=1, overlapping=1, pile=2)
+_SHORT_PAIRS: Final = _Style(long=0, overlapping=1, is_paired=True)
+_LONG_PAIRS: Final = _Style(long=1, overlapping=1, is_paired=True)
 
 _TURNS: Final[Mapping[FaultKind, tuple[_Style, ...]]] = {
     # A stop does its harm at once, but needs many tries to hit a narrow window.
-    "crash": (_BRIEF, _SHORT_PILES, _LONG_PILES, _BRIEF, _SHORT_PILES),
-    "terminate": (_SHORT_PILES, _LONG),
+    "crash": (_BRIEF, _SHORT_PILES, _LONG_PILES, _BRIEF, _SHORT_PAIRS, _SHORT_PAIRS),
+    "terminate": (_SHORT_PILES, _LONG, _SHORT_PAIRS),
     # A frozen process does its harm when it resumes, which a crash on top would prevent. It too
     # has to hit a window, and only the program knows for how long, so each scale has its turns.
     "pause": (_SHORT, _LONG, _BRIEF, _LONG, _SHORT, _LONG, _SHORT),
     "hang": (_LONG, _SHORT, _LONG_PILES),
     # A process that is cut off has data that no other has, and lacks theirs when it starts.
-    # In pairs, it carries on with that start, which a second restart would wipe out.
-    "partition": (_LONG_PILES, _LONG_PAIRS, _LONG, _LONG_PAIRS, _LONG_PILES, _SHORT, _LONG_PAIRS),
+    "partition": (_LONG_PILES, _LONG_PAIRS, _LONG, _LONG_PAIRS, _LONG_PILES, _SHORT),
     # What a link has held up arrives late, after a timeout or after something newer.
-    "cut": (_SHORT, _LONG, _BRIEF, _LONG_PILES, _SHORT),
-    "slow": (_SHORT, _LONG_PILES, _BRIEF, _SHORT),
+    "cut": (_SHORT, _LONG, _BRIEF, _LONG_PILES),
+    "slow": (_SHORT, _LONG_PAIRS, _BRIEF, _SHORT),
     "lossy": (_LONG, _LONG_PILES),
     "clock": (_LONG, _LONG_PILES),
 }
@@ -129,14 +130,14 @@ def draw_plans(
     kinds = list(limits)
     main_kind, style = _take_turn(seed + block, kinds)
     last_kind = main_kind
-    pile = 0
+    may_overlap = False
     for number in count(block * NUMBERS_PER_BLOCK + 1):
         rng = random.Random(f"{seed} fault {number}")
         relation = Relation.AFTER
         kind = main_kind
-        if 0 < pile < style.pile and rng.random() < style.overlapping:
-            relation, kind = _draw_overlap(rng, last_kind, kinds, at_once)
-        pile = 1 if relation is Relation.AFTER else pile + 1
+        if may_overlap and rng.random() < style.overlapping:
+            relation, kind = _draw_overlap(rng, last_kind, kinds, at_once, style)
+        may_overlap = relation is Relation.AFTER or not style.is_paired
         # A stop on top of another fault is brief, so that the process starts during that fault.
         is_stop_on_top = relation is Relation.ON_TOP and kind in STOPS
         is_long = rng.random() < style.long and not is_stop_on_top
@@ -165,13 +166,15 @@ def _take_turn(turn: int, kinds: list[FaultKind]) -> tuple[FaultKind, _Style]:
 
 
 def _draw_overlap(
-    rng: random.Random, last_kind: FaultKind, kinds: list[FaultKind], at_once: int
+    rng: random.Random, last_kind: FaultKind, kinds: list[FaultKind], at_once: int, style: _Style
 ) -> tuple[Relation, FaultKind]:
     """Return the relation and the kind of a fault that overlaps with the last one, if any can."""
     if at_once > 1 and rng.random() < 0.5:
         return Relation.BESIDE, rng.choice(kinds)
     # Two pauses in a row, for example, would be one that exceeds its limit.
     possible: list[FaultKind] = [kind for kind in kinds if kind in STOPS or kind != last_kind]
+    if style.is_paired:
+        possible = [kind for kind in kinds if (kind in STOPS) != (last_kind in STOPS)] or possible
     if not possible:
         return Relation.AFTER, last_kind
     likely: list[FaultKind]
