@@ -33,7 +33,7 @@ def too_many_probes(monkeypatch):
         context.timers.set(("probe_tick", 0), context.now + context.config.probe_interval / 3)
 
     patch(monkeypatch, LifeguardProber, "tick", after(sooner))
-    return "form work"
+    return "form work time"
 
 
 @breaks("probe-rate")

@@ -113,9 +113,10 @@ state is memberlist's addition.
 
 
 class IncarnationMonotone(Checker):
-    """A member's incarnation never decreases within one table (SWIM section 4.2). The highest
-    incarnation that the process has accepted for the member never decreases either, and is never
-    below the entry's.
+    """A member's incarnation never decreases within one table (SWIM section 4.2).
+
+    The highest incarnation that the process has accepted for the member never decreases either, and
+    is never below the entry's.
 
     There is no tolerance.
     """

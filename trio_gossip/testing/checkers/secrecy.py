@@ -36,8 +36,10 @@ _STREAMS: Final = _PREFACES | {_RECORD, 0xEA}
 
 
 class NothingInClear(Checker):
-    """An encrypted cluster sends no plaintext. No datagram is readable by the codec or contains the
-    sender's unencrypted packet, and no stream carries a readable frame.
+    """An encrypted cluster sends no plaintext.
+
+    No datagram is readable by the codec or contains the sender's unencrypted packet, and no stream
+    carries a readable frame.
     """
 
     def begin(self) -> None:
@@ -112,8 +114,10 @@ class NoncesOnce(Checker):
 
 class AcceptedOnce(Checker):
     """Every datagram that a member accepts was encrypted by a member, and is accepted only once in
-    the whole cluster. This covers both network duplicates and replays by an attacker, to the same
-    member or to another.
+    the whole cluster.
+
+    This covers both network duplicates and replays by an attacker, to the same member or to
+    another.
 
     The last 65,536 datagrams are remembered.
     """
@@ -144,9 +148,11 @@ class AcceptedOnce(Checker):
 
 
 class KeysChanged(Checker):
-    """The report of a key change matches each member's keyring when the command completes. A member
-    that reports success has the new key after ``install``, encrypts with it after ``use``, and no
-    longer has the old key after ``remove``. A refused change leaves the keyrings as they were.
+    """The report of a key change matches each member's keyring when the command completes.
+
+    A member that reports success has the new key after ``install``, encrypts with it after ``use``,
+    and no longer has the old key after ``remove``. A refused change leaves the keyrings as they
+    were.
 
     A member that restarted after the change began is not checked. Its previous process may have
     answered with the keys of another file, and the report waits up to half a minute for the last
@@ -236,7 +242,9 @@ def _is_done(report: KeyReport, ring: tuple[str, ...]) -> bool:
 
 class KeysShared(Checker):
     """At the end of a run in which the membership has converged, every member can decrypt what any
-    other member encrypts. This includes members that were away during a key rotation.
+    other member encrypts.
+
+    This includes members that were away during a key rotation.
     """
 
     def finish(self) -> None:

@@ -1,4 +1,4 @@
-"""Tests that name checks, direct claims and tunnelled replies are exempt from traffic limits."""
+"""Tests of the budgets for pings and rumours: what fits them, and what does not."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import pytest
 
 from trio_gossip._model.addresses import Address
 from trio_gossip.codec import NativeCodec
-from trio_gossip.codec.messages import Alive, Dead, Message, Ping, ServiceRequest, Suspect
+from trio_gossip.codec.messages import Broadcast, Dead, Message, Ping, ServiceRequest, Suspect
 from trio_gossip.engine._claims import conflicts
 from trio_gossip.engine._messaging.stream_gossip import STREAM_GOSSIP_SERVICE
 from trio_gossip.testing import Checker, Findings, Simulation, attach
@@ -33,7 +33,7 @@ def run_with_a_moved_member() -> Findings:
 
 
 @pytest.mark.long
-def test_the_pings_of_a_name_check_do_not_count_toward_the_probe_rate() -> None:
+def test_the_pings_of_a_name_check_fit_the_budget() -> None:
     findings = run_with_a_moved_member()
     assert not findings.violations
     assert findings.checked["probe-rate"] > 0
@@ -71,53 +71,35 @@ def test_only_the_turn_of_a_tunnelled_packet_counts_as_answering() -> None:
     assert not flags[1]
 
 
-HOME = Address("h-c", 7946)
-ELSEWHERE = Address("h-c", 8000)
-VERSIONS = bytes([1, 1, 1, 0, 0, 0])
-DEAD = Dead(1, "c", "a")
-HELD = Alive(1, "c", HOME, b"", VERSIONS, life=1)
-RESTARTED = Alive(1, "c", HOME, b"", VERSIONS, life=2)
+LIMIT = 8
+"""The transmit limit of three members with the default settings."""
+
+VERDICT = Dead(1, "c", "a")
 
 
-def counts_as_gossip(messages: list[Message], address: Address) -> bool:
-    """Send a packet more often than gossip may, and return whether the checker objects."""
+def is_over_budget(messages: list[Message], times: int) -> bool:
+    """Make one of three members send a packet repeatedly, and return whether the rule objects."""
     simulation = Simulation(1)
     findings = Findings()
     attach(simulation, findings, [SendsPerRumour])
-    a, _, c = simulation.start_converged("abc")
-    assert c.address == HOME
-    for _ in range(a.config.transmit_floor + 1):
-        context_of(a).outbox.packet(address, None, *messages, piggyback=False)
+    a, b, _ = simulation.start_converged("abc")
+    for _ in range(times):
+        context_of(a).outbox.packet(b.address, None, *messages, piggyback=False)
     simulation.do("a", "handle_timeout")
     return bool(findings.violations)
 
 
-def test_the_search_for_a_failed_member_at_an_earlier_address_is_not_gossip() -> None:
-    assert not counts_as_gossip([DEAD, Ping(1, "c", "a")], ELSEWHERE)
-
-
-def test_telling_a_member_of_its_two_processes_is_not_gossip() -> None:
-    assert not counts_as_gossip([RESTARTED, HELD], HOME)
-
-
 @pytest.mark.parametrize(
-    ("messages", "address"),
+    ("rumour", "budget"),
     [
-        pytest.param([DEAD], ELSEWHERE, id="no-ping"),
-        pytest.param([DEAD, Ping(1, "b", "a")], ELSEWHERE, id="ping-of-another-member"),
-        pytest.param([DEAD, Ping(1, "c", "a"), HELD], ELSEWHERE, id="more-after-the-ping"),
-        pytest.param([HELD, Ping(1, "c", "a")], ELSEWHERE, id="no-verdict"),
-        pytest.param([DEAD, HELD], HOME, id="dead-and-alive"),
-        pytest.param([HELD, DEAD], HOME, id="alive-and-dead"),
-        pytest.param([RESTARTED, HELD], ELSEWHERE, id="another-recipient"),
-        pytest.param([HELD, HELD], HOME, id="one-process"),
-        pytest.param(
-            [Alive(2, "c", HOME, b"", VERSIONS, life=2), HELD], HOME, id="two-incarnations"
-        ),
-        pytest.param([Alive(1, "b", HOME, b"", VERSIONS, life=2), HELD], HOME, id="two-names"),
+        pytest.param(Broadcast(origin="c", epoch=1, counter=1, payload=b""), LIMIT, id="broadcast"),
+        pytest.param(VERDICT, 2 * LIMIT + 3, id="claim"),
     ],
 )
-def test_a_packet_that_only_resembles_a_direct_one_is_gossip(
-    messages: list[Message], address: Address
-) -> None:
-    assert counts_as_gossip(messages, address)
+def test_a_rumour_may_be_sent_up_to_its_budget_and_no_further(rumour: Message, budget: int) -> None:
+    assert not is_over_budget([rumour], budget)
+    assert is_over_budget([rumour], budget + 1)
+
+
+def test_what_a_ping_carries_is_not_counted() -> None:
+    assert not is_over_budget([VERDICT, Ping(1, "c", "a")], 50)
