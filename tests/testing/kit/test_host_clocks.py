@@ -102,3 +102,27 @@ def test_the_clock_of_an_added_host_stays_wrong_when_its_member_starts(network):
 
     network.run(test)
     assert errors == [-20]
+
+
+@pytest.mark.long
+def test_a_thread_of_the_test_reads_the_same_time_as_the_test(network):
+    async def test():
+        async with network.cluster("a"):
+            await network.run_for(10)
+            return await anyio.to_thread.run_sync(lambda: (network.now, network.time()))
+
+    now, time = network.run(test)
+    assert now >= 10
+    assert time - START.timestamp() >= 10
+
+
+@pytest.mark.long
+def test_a_date_that_is_set_between_two_runs_holds_in_the_second(network):
+    async def read_after(seconds):
+        async with network.cluster("a"):
+            await network.run_for(seconds)
+            return network.time() - START.timestamp()
+
+    network.run(read_after, 10)
+    network.set_date(START)
+    assert network.run(read_after, 1) == pytest.approx(1, abs=0.1)
