@@ -6,7 +6,7 @@ import box_office
 import pytest
 import trio
 
-from trio_gossip import GossipError
+from trio_gossip import CallTimeoutError, PeerUnreachableError, QuestionRefusedError
 
 pytestmark = pytest.mark.long
 
@@ -59,7 +59,7 @@ async def test_no_seat_is_sold_twice(gossip_network):
             await trio.sleep(0.3)
             try:
                 seat = await buy(client)
-            except GossipError:
+            except (CallTimeoutError, PeerUnreachableError, QuestionRefusedError):
                 continue
             assert seat not in seats, f"seat {seat} was sold twice"
             seats.append(seat)
@@ -80,7 +80,7 @@ async def test_an_owner_that_returns_sells_a_new_seat(gossip_network):
 
 async def test_a_paused_owner_does_not_undo_later_sales(gossip_network, nursery):
     async def buy_in_vain(client):
-        with pytest.raises(GossipError):
+        with pytest.raises(PeerUnreachableError):
             await buy(client)
 
     async with open_offices(gossip_network) as client:
