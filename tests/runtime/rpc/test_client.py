@@ -148,7 +148,7 @@ async def test_only_a_drain_is_remembered_after_the_end_of_a_connection(
 async def test_a_draining_member_passes_itself_over(host, autojump_clock):
     slots = Slots(1, host.bump)
     client = client_of(host, slots)
-    slots.is_closed = True
+    slots.set_closed(True)
     assert [name for name in "ab" if client.is_unready(name)] == ["a"]
 
 

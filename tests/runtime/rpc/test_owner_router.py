@@ -16,7 +16,7 @@ def router(nursery, script, *, quorum=None, is_draining=False):
     """Return a router of the member "a". The key's owners are the script's names, in order."""
     host = LoneHost(nursery)
     slots = Slots(1, host.bump)
-    slots.is_closed = is_draining
+    slots.set_closed(is_draining)
     return OwnerRouter(
         client_of(host, slots),
         lambda count: script.names[:count],

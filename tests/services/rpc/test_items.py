@@ -184,7 +184,7 @@ def running(link):
 @pytest.mark.history(40, quick=1)
 def test_items_arrive_before_their_handlers_end_and_a_drain_waits_for_those(gossip_seed):
     link = play(random.Random(gossip_seed))
-    link.slots.is_closed = True
+    link.slots.set_closed(True)
     link.settle()
     assert link.slots.unfinished == len(running(link))
     for stream in running(link):
@@ -198,7 +198,7 @@ def test_items_arrive_before_their_handlers_end_and_a_drain_waits_for_those(goss
 @pytest.mark.history(40, quick=1)
 def test_streams_that_a_drain_cuts_say_that_the_member_is_leaving(gossip_seed):
     link = play(random.Random(gossip_seed))
-    link.slots.is_closed = True
+    link.slots.set_closed(True)
     link.settle(read=False)
     wanted = [each for each in running(link) if not each.result]
     link.slots.cut_streams()

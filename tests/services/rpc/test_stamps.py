@@ -212,7 +212,7 @@ def test_a_drain_waits_until_a_call_has_been_sent_back(link):
 
 @pytest.mark.parametrize("is_draining", [False, True])
 def test_nothing_is_shed_in_a_drain(link, is_draining):
-    link.slots.is_closed = is_draining
+    link.slots.set_closed(is_draining)
     assert link.server.judge(Stamp(-8, 0), -8, -1) is None
     assert link.server.judge(Stamp(-2, 6), -2, 5) is None
     assert link.server.judge(Stamp(0, 8), 0, 8) is Verdict.EXPIRED

@@ -23,7 +23,7 @@ TIMEOUT = 1
 )
 def test_connections_share_only_a_backlog_within_the_member(share_on_link, is_draining, verdict):
     slots = Handlers()
-    slots.is_closed = is_draining
+    slots.set_closed(is_draining)
     for sent_at, now in [(-6, -1), (-1, 6), (-0.9, 7.2), (-0.5, 7.6), (0, 8.1)]:
         arrived_at = sent_at + share_on_link * (now - sent_at)
         Server(slots).judge(Stamp(sent_at, sent_at + 8), arrived_at, now)

@@ -43,7 +43,7 @@ class ForeignCall(ABC):
         """Wait until the end is reported or the other loop has stopped, even when cancelled."""
 
 
-class ForeignFunction(ABC):
+class ForeignFunction:  # no ABC, because each call tests for this class, and that would be slow
     """A function that runs in another event loop or a worker thread. A trio task may await it."""
 
     @property

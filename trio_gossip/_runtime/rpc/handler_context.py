@@ -13,8 +13,7 @@ from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._runtime.jobs.run import CURRENT_JOB
 from trio_gossip._runtime.rpc.context import NESTING
 from trio_gossip._runtime.tracing import TRACING
-from trio_gossip.services._rpc.channel import DEPTH_MAX
-from trio_gossip.services._rpc.slots import depth_of
+from trio_gossip.services._rpc.channel import DEPTH_MAX, DEPTH_SHIFT
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -51,10 +50,17 @@ def set_variables(variables: Variables) -> None:
         call.span.attach()
 
 
+def enter_handler(slots: Slots, handler: Handler, caller: str) -> None:
+    """Set the variables that are the same for all calls of a handler by one member."""
+    RUNNING.set((slots, handler))
+    CALLER.set(caller)
+
+
 def enter_call(call: ServedCall) -> None:
     """Make the current context that of a call's handler, whose own calls are one level deeper."""
     _CALL.set(call)
-    NESTING.set(min(depth_of(call.number) + 1, DEPTH_MAX))
+    depth = call.number >> DEPTH_SHIFT
+    NESTING.set(depth + 1 if depth < DEPTH_MAX else DEPTH_MAX)  # `min` is slower
 
 
 def check_before_start() -> None:
