@@ -110,10 +110,10 @@ def detach(data: bytes) -> tuple[bytes, Marks | None, bool]:
     raise any exception.
     """
     body = data.rstrip()  # twice as fast as naming the two characters of marks
-    space = data[len(body) :]
     # Fast path: `split_marks` would find no marks either.
-    if not space:
+    if body == data:
         return data, None, False
+    space = data[len(body) :]
     if len(space) < _SHORT_SPACE and (decoded := _decode_short(space)):
         marks, omit = decoded
         return body, marks, omit
