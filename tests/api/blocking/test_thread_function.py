@@ -3,6 +3,7 @@
 import asyncio
 from contextvars import ContextVar, copy_context
 
+import outcome
 import pytest
 import trio
 import trio.lowlevel
@@ -29,7 +30,7 @@ class Call:
         self.running = function.start(context, self._on_end)
 
     def _start_thread(self, work, deliver):
-        self.run_thread = lambda: deliver(work())
+        self.run_thread = lambda: deliver(outcome.capture(work))
 
     def _function(self):
         self.runs += 1

@@ -7,8 +7,8 @@ from inspect import iscoroutine
 from typing import TYPE_CHECKING, Any
 
 import attrs
-import trio
 
+from trio_gossip._api.blocking.work_queue import WorkQueue
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._process.django_caches import call_with_own_caches
 from trio_gossip._process.django_connections import releasing_connections
@@ -39,11 +39,13 @@ class ThreadFunction(ForeignFunction):
         function: The function.
         variables: The context variables that the function sees.
         to_member: Schedules a callback in the member's thread.
+        queue: The calls that wait for their thread.
     """
 
     function: Callable[..., Any]
     variables: Variables
     to_member: Post
+    queue: WorkQueue = attrs.field(factory=WorkQueue, init=False)
 
     @property
     def is_available(self) -> bool:
@@ -52,7 +54,9 @@ class ThreadFunction(ForeignFunction):
 
     def start(self, context: Context, on_end: Callable[[], None], *args: Any) -> ForeignCall:
         """Hand the call to a worker thread."""
-        return _ThreadCall(self, context, on_end, args)
+        call = _ThreadCall(self, context, on_end, args)
+        self.queue.submit(call)
+        return call
 
 
 class _State(Enum):
@@ -90,18 +94,14 @@ class _ThreadCall(ForeignCall):
         self._value: Any = None
         self._error: BaseException | None = None
         self._link = LinkToRun()
-        try:
-            trio.lowlevel.start_thread_soon(self._work, self._hand_back)
-        except RuntimeError as error:  # the process can start no more threads
-            self._error = error
-            self._post(self._on_thread_end)
 
-    def _post(self, callback: Callable[[], None]) -> None:
+    def _post(self, callback: Callable[[], None]) -> bool:
         try:
             self._owner.to_member(callback)
         # The member has stopped, or belongs to the parent process.
         except (LocalProtocolError, RuntimeError):
-            return
+            return False
+        return True
 
     # -- in the member's thread ---------------------------------------------------------
 
@@ -146,9 +146,9 @@ class _ThreadCall(ForeignCall):
         self._error = None  # its traceback refers to this object
         self._release_slot()
 
-    # -- in the worker thread -----------------------------------------------------------
+    # -- for the queue; see `Work` ------------------------------------------------------
 
-    def _work(self) -> None:
+    def run(self) -> None:
         # A cancellation just after this check finds the function running, like any later one.
         if self._state is not _State.RUNNING:
             return
@@ -170,6 +170,8 @@ class _ThreadCall(ForeignCall):
             raise TypeError(f"{function!r} must be a plain function, but it returned a coroutine")
         return value
 
-    def _hand_back(self, _: object) -> None:
-        """Report the end. The worker is back in trio's cache now, so the next call can reuse it."""
-        self._post(self._on_thread_end)
+    def fail(self, error: RuntimeError) -> None:
+        self._error = error
+
+    def report(self) -> bool:
+        return self._post(self._on_thread_end)
