@@ -47,10 +47,6 @@ def answer_with(a, respond):
     a.answers(TYPED_STREAM)(generate)
 
 
-async def echo(request):
-    return getattr(request, "payload", request)
-
-
 @on_each_loop
 def test_each_variant_of_a_call_has_its_timeout_wait_and_tag(loop):
     cases = [
@@ -83,12 +79,11 @@ def test_each_variant_of_a_call_may_be_repeated_only_with_again(loop, monkeypatc
     for name in ("Balancer", "OwnerRouter"):
         monkeypatch.setattr(calls, name, partial(spy, getattr(calls, name)))
 
-    async def main(a):
-        answer_with(a, echo)
+    async def main(a):  # it has no handlers, since only a failed attempt may need a router
         for call in [*variants(a, "_any"), *variants(a, "_owner")]:
             for options in ({}, {"again": True}):
                 seen.clear()
-                assert await complete(call("role", **options)) in (b"1", 1, [b"1"], [1])
+                assert (await error_of(call, "role", **options)).reason == "no handler"
                 assert seen == {bool(options)}, call
 
     run_alone(loop, main)

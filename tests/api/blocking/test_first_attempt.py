@@ -77,6 +77,16 @@ async def test_a_call_that_finds_no_member_is_counted_once(gossip_network, bridg
         assert totals.outcomes["refused"] == 1
 
 
+async def test_a_call_keeps_its_serial_number_after_its_first_attempt(gossip_network, bridge):
+    async with gossip_network.cluster("a") as a:
+        with pytest.raises(QuestionRefusedError):
+            await outcome(gossip_network, DirectAskAny(a, {}, "missing").start(bridge))
+        client = a._driver.rpc_client
+        _, first_attempt = client.load("a")
+        # With a later number, a drain that had begun during that attempt would miss the next.
+        assert 0 < client.outliers.last_turn("a") < first_attempt
+
+
 async def test_a_cancellation_after_the_response_changes_nothing(gossip_network, bridge):
     async with gossip_network.cluster("a") as a:
         a.answers("echo")(echo)

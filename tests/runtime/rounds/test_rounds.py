@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from trio_gossip._runtime.jobs import ownership
-from trio_gossip._runtime.rpc import balancer
+from trio_gossip._runtime.rpc import choice
 from trio_gossip.services._hints import service
 
 ROUND = 20.0
@@ -150,7 +150,7 @@ async def test_a_watcher_without_an_entry_stays_up_to_date(gossip_network, long_
 
 @pytest.mark.long
 async def test_callers_prefer_a_few_members_each_and_use_all_evenly(gossip_network, monkeypatch):
-    for module in (ownership, balancer):
+    for module in (ownership, choice):
         monkeypatch.setattr(module, "PREFERRED_MAX", 3)
     callees = {}
 

@@ -1,0 +1,93 @@
+"""The choice of a member for one attempt of ``ask_any``, from what the RPC client knows of each.
+
+These functions keep nothing about a call. ``balancer.py`` does, and passes in the members that were
+``unable`` to take it, of which a first attempt has none.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+import trio
+
+from trio_gossip._runtime.jobs.ownership import PREFERRED_MAX
+
+if TYPE_CHECKING:
+    from collections.abc import Container
+
+    from trio_gossip._runtime.rpc.client import RpcClient
+
+
+def choose(client: RpcClient, names: list[str], handler: str, serial: int) -> str:
+    """Return the candidate for an attempt of the call ``serial``. It thereby has had its turn."""
+    member = names[0] if len(names) == 1 else _best(client, names, handler)
+    client.outliers.record_turn(member, serial)
+    return member
+
+
+def has_choice(
+    client: RpcClient, alive: list[str], member: str | None, unable: Container[str] = ()
+) -> bool:
+    """Return whether any member, other than ``member``, may be ready for a call."""
+    # A queue does not report a missing handler, so a member at which the call has only queued
+    # counts even without one. Leaving it out would send calls to unready members in a rollout.
+    for name in alive:  # each call runs this, and `any` takes several times as long
+        if name != member and name not in unable and not client.is_unready(name):
+            return True
+    return False
+
+
+def preferred(
+    client: RpcClient, names: list[str], handler: str, unable: Container[str] = ()
+) -> list[str]:
+    """Return the members that are ready and not avoided, or else the next best group.
+
+    If all ready members are unable to take the call, for example because they lack the handler, the
+    members that are not ready stay in.
+    """
+    ready = [name for name in names if not client.is_unready(name)]
+    if any(name not in unable for name in ready):
+        names = ready
+    now = trio.current_time()
+    not_avoided = [name for name in names if not _is_avoided(client, handler, now, name)]
+    return not_avoided or names
+
+
+def _best(client: RpcClient, names: list[str], handler: str) -> str:
+    """Return the candidate that ranks first."""
+    rank_of = partial(_rank, client, handler, trio.current_time())
+    # In a large group, a good and idle member among the first names wins, so that a caller need
+    # not connect to all. Each caller has other names first. In a small group, these names
+    # are all names, so the last line chooses as well without ranking them twice.
+    if len(names) > PREFERRED_MAX:
+        rank, best = min((rank_of(name), name) for name in names[:PREFERRED_MAX])
+        is_unready, is_avoided, calls, _, _ = rank
+        if not (is_unready or is_avoided or calls):
+            return best
+    return min(names, key=rank_of)
+
+
+def _rank(
+    client: RpcClient, handler: str, now: float, member: str
+) -> tuple[bool, bool, int, int, float]:
+    """Return a sort key, which is lowest for the best member.
+
+    Ready members come first, then those that are not avoided, then those with the fewest open
+    calls, then the one that was called longest ago. Without the random last part, all callers
+    would start at one member. The key is a plain tuple because each call ranks many members.
+    """
+    is_avoided = _is_avoided(client, handler, now, member)
+    calls, latest = client.load(member)
+    if not latest:
+        # Only a connection knows its latest call. A member whose connections fail would seem
+        # never to have been called, and come first each time.
+        latest = client.outliers.last_turn(member)
+    return client.is_unready(member), is_avoided, calls, latest, client.rng.random()
+
+
+def _is_avoided(client: RpcClient, handler: str, now: float, member: str) -> bool:
+    """Return whether a member's dial hangs, or its calls keep failing."""
+    # A call that the program cancels records no error, so under `asyncio.timeout` only the dial
+    # shows that a port is blocked.
+    return client.is_dial_hanging(member) or client.outliers.is_avoided(member, handler, now)
