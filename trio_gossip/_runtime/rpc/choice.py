@@ -14,7 +14,7 @@ import trio
 from trio_gossip._runtime.jobs.ownership import PREFERRED_MAX
 
 if TYPE_CHECKING:
-    from collections.abc import Container
+    from collections.abc import Callable, Container
 
     from trio_gossip._runtime.rpc.client import RpcClient
 
@@ -55,35 +55,47 @@ def preferred(
 
 
 def _best(client: RpcClient, names: list[str], handler: str) -> str:
-    """Return the candidate that ranks first."""
-    rank_of = partial(_rank, client, handler, trio.current_time())
+    """Return the candidate that should get the call."""
+    trouble_of = partial(_trouble, client, handler, trio.current_time())
     # In a large group, a good and idle member among the first names wins, so that a caller need
     # not connect to all. Each caller has other names first. In a small group, these names
     # are all names, so the last line chooses as well without ranking them twice.
     if len(names) > PREFERRED_MAX:
-        rank, best = min((rank_of(name), name) for name in names[:PREFERRED_MAX])
-        is_unready, is_avoided, calls, _, _ = rank
-        if not (is_unready or is_avoided or calls):
+        best = _first_in_rank(client, names[:PREFERRED_MAX], trouble_of)
+        calls, _ = client.load(best)
+        if not (calls or any(trouble_of(best))):
             return best
-    return min(names, key=rank_of)
+    return _first_in_rank(client, names, trouble_of)
 
 
-def _rank(
-    client: RpcClient, handler: str, now: float, member: str
-) -> tuple[bool, bool, int, int, float]:
-    """Return a sort key, which is lowest for the best member.
+def _first_in_rank(
+    client: RpcClient, names: list[str], trouble_of: Callable[[str], tuple[bool, bool]]
+) -> str:
+    """Return the member that ranks first.
 
     Ready members come first, then those that are not avoided, then those with the fewest open
     calls, then the one that was called longest ago. Without the random last part, all callers
-    would start at one member. The key is a plain tuple because each call ranks many members.
+    would start at one member. A load is a plain tuple because each call ranks many members.
     """
-    is_avoided = _is_avoided(client, handler, now, member)
-    calls, latest = client.load(member)
-    if not latest:
-        # Only a connection knows its latest call. A member whose connections fail would seem
-        # never to have been called, and come first each time.
-        latest = client.outliers.last_turn(member)
-    return client.is_unready(member), is_avoided, calls, latest, client.rng.random()
+    loads: dict[str, tuple[int, int, float]] = {}
+    for name in names:
+        calls, latest = client.load(name)
+        if not latest:
+            # Only a connection knows its latest call. A member whose connections fail would seem
+            # never to have been called, and come first each time.
+            latest = client.outliers.last_turn(name)
+        loads[name] = calls, latest, client.rng.random()
+
+    # A fast path: most members have no trouble, and looking for it takes longer than the above.
+    least_loaded = min(loads, key=loads.__getitem__)
+    if not any(trouble_of(least_loaded)):
+        return least_loaded
+    return min(loads, key=lambda name: (trouble_of(name), loads[name]))
+
+
+def _trouble(client: RpcClient, handler: str, now: float, member: str) -> tuple[bool, bool]:
+    """Return whether a member is not ready, and whether it is avoided."""
+    return client.is_unready(member), _is_avoided(client, handler, now, member)
 
 
 def _is_avoided(client: RpcClient, handler: str, now: float, member: str) -> bool:
