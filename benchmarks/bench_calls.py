@@ -60,7 +60,9 @@ from calls.table import print_table
 from common.harness import ROOT, load_average
 
 METHODS = ["ask", "ask_any", "ask_json", "typed", "timeout", "deadline", "ask_owner"]
-ROUNDS = {"table": 5, "targets": 11, "applications": 15, "instructions": 3}
+ROUNDS = {"table": 5, "targets": 9, "applications": 15, "instructions": 5}
+IDLE_SECONDS = 5
+"""Duration of the count of instructions without calls, which covers several periods of timers."""
 
 
 def methods_of(kind, wanted):
@@ -102,7 +104,7 @@ def parse_options():
     add("--kinds", nargs="+", choices=[*OURS, *PEERS], metavar="KIND", help="of %(choices)s")
     add("--methods", nargs="+", choices=METHODS, metavar="METHOD", help="of %(choices)s")
     add("--sizes", nargs="+", type=int, default=[SMALL], help="bytes of a request (default 100)")
-    add("--rounds", type=int, help="rounds (default 3 to 15, depending on the mode)")
+    add("--rounds", type=int, help="rounds (default 5 to 15, depending on the mode)")
     add("--seconds", type=float, default=0.35, help="duration of each timed measurement")
     add("--calls", type=int, default=256, help="calls of each round, with --instructions")
     add("--profiles", type=Path, help="folder that keeps callgrind's last profile of each row")
@@ -117,6 +119,11 @@ def parse_options():
     if options.mode == "instructions":
         options.kinds = options.kinds or ["asyncio"]
         options.methods = options.methods or (["timeout"] if options.sizes == [SMALL] else ["ask"])
+    is_fixed = options.mode in ("targets", "applications")
+    if is_fixed and (options.methods or options.sizes != [SMALL]):
+        parser.error(f"--{options.mode} has its own methods and sizes")
+    if not (options.checkout / "trio_gossip").is_dir():
+        parser.error(f"{options.checkout} is no checkout of trio-gossip")
     return options
 
 
@@ -125,6 +132,8 @@ def main():
     print(f"Python {sys.version.split()[0]}, {os.cpu_count()} cores, load {load_average():.1f}")
     kinds = installed(options.kinds or [*OURS, *PEERS])
     rows = select_rows(kinds, options.methods, options.sizes)
+    if not rows:
+        raise SystemExit("no installed contender has a row for these --methods and --sizes")
     checkout = options.checkout.resolve()
     match options.mode:
         case "table":
@@ -135,7 +144,10 @@ def main():
             print_targets(APPLICATIONS, kinds, options.rounds, options.seconds, checkout)
             print_models(options.rounds, options.seconds)
         case "instructions":
-            print_counts(rows, options.rounds, options.calls, checkout, options.profiles)
+            idle_seconds = options.seconds if options.quick else IDLE_SECONDS
+            print_counts(
+                rows, options.rounds, options.calls, idle_seconds, checkout, options.profiles
+            )
     print(f"load {load_average():.1f}")
 
 

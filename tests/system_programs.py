@@ -105,6 +105,7 @@ SLOW_TIER = (
         "the benchmarks' comparison",
         "golang-go golang-github-hashicorp-memberlist-dev",
     ),
+    Program("Valgrind", on_path("valgrind", "vgdb"), "the benchmarks' instructions", "valgrind"),
 )
 """The programs that the machine provides, and that CI has no test for."""
 

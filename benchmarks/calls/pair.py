@@ -6,7 +6,6 @@ import importlib.util
 import json
 import os
 import subprocess
-import sys
 import time
 from typing import NamedTuple
 
@@ -90,7 +89,7 @@ class Pair:
         self._arguments = {
             "kind": kind,
             "settings": settings or {},
-            "switch_interval": switch_interval or sys.getswitchinterval(),
+            "switch_interval": switch_interval,
         }
         self.server = self._start(address=None)
         self.caller = self._start(address=_read_reply(self.server))

@@ -283,7 +283,8 @@ async def with_zeromq(address):
 
 def main(kind, address, settings, switch_interval):
     """Run the caller against ``address``, or run the server if there is no address."""
-    sys.setswitchinterval(switch_interval)
+    if switch_interval is not None:
+        sys.setswitchinterval(switch_interval)
     library, _, variant = kind.partition("+")
     arguments = member_arguments(kind, address, settings)
     match library:

@@ -65,7 +65,7 @@ class Tally:
 class Ours:
     async def connect(self, stack, kind, name, address):
         security = {"keyring": Keyring([bytes(range(32))])}
-        if not kind.endswith("+keys"):
+        if kind.endswith("+plain"):
             security = {"plain": True}  # like Redis and NATS
         seeds = [address] if address else []
         opening = open_member(name=name, bind="127.0.0.1:0", join=seeds, **security)
