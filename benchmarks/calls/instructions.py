@@ -118,5 +118,5 @@ def _print_row(pair, row, callers, rounds, calls):
     caller = [each["caller"] / 1000 for each in counts]
     server = [each["server"] / 1000 for each in counts]
     both = [sum(each.values()) / 1000 for each in counts]
-    cells = "".join(f"{spread(figures, 1):>30}" for figures in (caller, server, both))
+    cells = "".join(f" {spread(figures, 1):>29}" for figures in (caller, server, both))
     print(f"{row!s:32}{callers:8}{cells}", flush=True)
