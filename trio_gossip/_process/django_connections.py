@@ -19,37 +19,41 @@ from __future__ import annotations
 import sys
 import threading
 import weakref
-from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Any, TypeAlias
-
-if TYPE_CHECKING:
-    from collections.abc import Generator
+from contextlib import AbstractContextManager, suppress
+from typing import Any, TypeAlias
 
 _Connections: TypeAlias = dict[Any, object]
 """Django's object for each database, with the driver's connection that it holds."""
 
 
-@contextmanager
-def releasing_connections() -> Generator[None]:
+def releasing_connections() -> AbstractContextManager[None]:
     """Close this thread's broken and expired connections around the block, as around a request."""
-    kept = _THREAD.kept.connections
-    of_caller: _Connections = {}
-    for database, connection in _open_connections().items():
-        is_in_transaction = not database.autocommit
-        if kept.get(database) is connection and not is_in_transaction:
-            del kept[database]  # a nested block has to leave it alone
-            _release(database)  # it may have expired since the last block
-        else:
-            of_caller[database] = connection
-    try:
-        yield
-    finally:
+    return _Block()
+
+
+class _Block:
+    """A class, because each call of a plain handler enters one, and a generator is slower."""
+
+    def __init__(self) -> None:
+        self._of_caller: _Connections = {}
+
+    def __enter__(self) -> None:
+        kept = _THREAD.kept.connections
         for database, connection in _open_connections().items():
-            if of_caller.get(database) is connection:
+            is_in_transaction = not database.autocommit
+            if kept.get(database) is connection and not is_in_transaction:
+                del kept[database]  # a nested block has to leave it alone
+                _release(database)  # it may have expired since the last block
+            else:
+                self._of_caller[database] = connection
+
+    def __exit__(self, *_: object) -> None:
+        for database, connection in _open_connections().items():
+            if self._of_caller.get(database) is connection:
                 continue
             _release(database)
             if database.connection is not None:
-                kept[database] = database.connection
+                _THREAD.kept.connections[database] = database.connection
 
 
 def _release(database: Any) -> None:
