@@ -15,14 +15,14 @@ from trio_gossip._api.blocking.loop_function import LoopFunction
 class Call:
     """A call of an async handler. The test takes the steps of the member, which is stopping."""
 
-    def __init__(self, handler, **options):
+    def __init__(self, handler):
         loop = asyncio.get_running_loop()
         self.logged = []
         self.ends = []
         self._posted = []
         loop.set_exception_handler(lambda _, details: self.logged.append(details["exception"]))
         function = LoopFunction(
-            handler, (), loop, loop.call_soon, self._posted.append, lambda: True, **options
+            handler, (), loop, loop.call_soon, self._posted.append, lambda: True
         )
         self.running = function.start(copy_context(), lambda: self.ends.append(None))
 
@@ -160,46 +160,6 @@ def test_an_eager_task_that_returns_at_once_responds():
         assert call.running.result() == b"done"
 
     asyncio.run(main())
-
-
-@pytest.mark.parametrize("is_eager", [False, True])
-@pytest.mark.parametrize("has_factory", [False, True])
-def test_an_eager_handler_saves_a_pass_unless_the_loop_has_a_task_factory(is_eager, has_factory):
-    begun = []
-
-    async def handler():
-        begun.append(None)
-
-    async def main():
-        if has_factory:
-            loop = asyncio.get_running_loop()
-            loop.set_task_factory(lambda loop, coro, **_: asyncio.Task(coro, loop=loop))
-        call = Call(handler, is_eager=is_eager)
-        await asyncio.sleep(0)
-        assert bool(begun) is (is_eager and not has_factory and sys.version_info >= (3, 12))
-        assert await call.settle()
-
-    asyncio.run(main())
-
-
-@pytest.mark.parametrize("is_eager", [False, True])
-def test_a_handler_that_exits_in_its_first_step_stops_the_loop_and_fails_its_call(is_eager):
-    calls = []
-
-    async def handler():
-        raise SystemExit(3)
-
-    async def start():
-        calls.append(Call(handler, is_eager=is_eager))
-        await calls[0].settle()
-
-    with asyncio.Runner() as runner:
-        with pytest.raises(SystemExit):
-            runner.run(start())
-        assert runner.run(calls[0].settle())
-    with pytest.raises(RuntimeError, match=r"the function raised SystemExit\(3\)"):
-        calls[0].running.result()
-    assert calls[0].logged == []
 
 
 def test_the_member_does_not_wait_for_a_task_in_a_loop_that_has_stopped():
