@@ -82,3 +82,16 @@ def test_a_thread_in_a_forked_child_leaves_the_other_calls_to_the_parent(threads
     calls[0].report.return_value = False
     threads.arrive()
     assert steps(calls) == [["run", "report"], []]
+
+
+@pytest.mark.parametrize("count", [1, 2])
+def test_a_thread_in_a_forked_child_does_not_need_the_lock(threads, count):
+    def fork():  # another thread may hold the lock, and does not exist in the child
+        queue._lock = None
+
+    queue = WorkQueue()
+    calls = [Mock(run=fork, report=Mock(return_value=False)) for _ in range(count)]
+    for call in calls:
+        queue.submit(call)
+    threads.arrive()
+    calls[0].report.assert_called_once()

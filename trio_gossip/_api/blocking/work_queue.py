@@ -39,8 +39,8 @@ class WorkQueue:
         self._waiting: deque[Work] = deque()
         self._coming = 0
         """The number of threads that have been woken, and have not looked at the queue yet."""
-        self._busy = 0
-        """The number of threads that are running calls."""
+        self._running: set[Work] = set()
+        """The calls that are running, each of which keeps a thread busy."""
 
     def submit(self, work: Work) -> None:
         """Have a call run in a worker thread, and its end reported."""
@@ -51,7 +51,7 @@ class WorkQueue:
         """Have as many threads on their way as are busy, or one, if calls are waiting for them."""
         while True:
             with self._lock:
-                is_enough = self._coming > 0 and self._coming >= self._busy
+                is_enough = self._coming > 0 and self._coming >= len(self._running)
                 if is_enough or self._coming >= len(self._waiting):
                     return
                 self._coming += 1
@@ -75,8 +75,8 @@ class WorkQueue:
             if self._waiting:
                 self._wake_threads()
             work.run()
-            with self._lock:
-                self._busy -= 1
+            # Without the lock: if the handler has forked, its holder may not exist in this process.
+            self._running.remove(work)
             if not self._waiting:
                 return work
             if not work.report():  # if the handler has forked, the other calls are the parent's
@@ -88,8 +88,9 @@ class WorkQueue:
     def _take(self) -> Work | None:
         if not self._waiting:
             return None
-        self._busy += 1
-        return self._waiting.popleft()
+        work = self._waiting.popleft()
+        self._running.add(work)
+        return work
 
 
 def _report_last(result: Outcome[Work | None]) -> None:
