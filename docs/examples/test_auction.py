@@ -152,8 +152,9 @@ class WithoutRepeatCheck(Auction):
 @pytest.mark.long
 async def test_without_the_version_check_an_isolated_owner_loses_bids(gossip_network, database):
     sale = Sale(gossip_network, database, WithoutVersionCheck)
-    async with sale.running() as (owner, successor):
-        await isolate(gossip_network, owner, successor)
+    async with sale.running() as (owner, _):
+        with gossip_network.isolate(owner):
+            await gossip_network.run_for(320)  # it resumes its shards after five minutes
     with pytest.raises(AssertionError, match="a confirmed bid was lost"):
         sale.check()
 
