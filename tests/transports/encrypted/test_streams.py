@@ -179,6 +179,17 @@ def removed(grace=10.0):
     return ring
 
 
+def test_a_peer_that_dials_with_a_removed_key_is_blamed_once_the_grace_period_has_ended():
+    ring = removed()
+    opener, acceptor = ends(theirs=ring)
+    acceptor.feed_untrusted(take_outgoing(opener))
+    opener.feed_untrusted(take_outgoing(acceptor))
+    ring.forget(ID1)
+    with pytest.raises(SealedStreamError, match="still uses a key that was removed"):
+        acceptor.feed_untrusted(take_outgoing(opener))
+    assert acceptor.outgoing == b""
+
+
 @pytest.mark.parametrize(
     ("theirs", "given_keys", "why"),
     [

@@ -498,13 +498,14 @@ async def test_nothing_is_sent_under_a_revoked_key(network, member_dials, how):
 @pytest.mark.parametrize("records", [1, 3], ids=["one record", "several"])
 async def test_nothing_is_received_under_a_revoked_key(network, member_dials, how, records):
     ring = ring_with_grace()
-    _, ours, theirs = await member_and_thief(network, ring, member_dials=member_dials)
+    member, ours, theirs = await member_and_thief(network, ring, member_dials=member_dials)
     await revoke(ring, how)
     for _ in range(records):
         await theirs.send_all(b"planted")
     await trio.sleep(1)
-    with pytest.raises(trio.BrokenResourceError, match="still uses a key that was removed"):
+    with pytest.raises(trio.BrokenResourceError, match="has a stream whose key was removed"):
         await ours.receive_some()
+    assert member.statistics().streams == {"has a stream whose key was removed": 1}
 
 
 @either_end

@@ -31,6 +31,7 @@ from trio_gossip_transports._encrypted.sealing.memberlist_cipher import label_he
 from trio_gossip_transports._encrypted.sealing.memberlist_streams import MemberlistStreamSealer
 from trio_gossip_transports._encrypted.sealing.native import NativeSealer
 from trio_gossip_transports._encrypted.sealing.streams import (
+    OUTLIVED_KEY,
     NewKeyringError,
     SealedStreamError,
     StreamSealer,
@@ -64,9 +65,6 @@ _NO_DROPS: Final = frozenset(
     | {"senders_forgotten", "newcomers_forgotten", "receivers_forgotten"}
 )
 """Sealer counters that record handshakes and sessions rather than dropped datagrams."""
-
-_REVOKED: Final = "has a stream whose key was removed"
-"""The reason under which a stream is counted if this member has refused to send on it."""
 
 _log = get_logger("trio_gossip_transports.encrypted")
 
@@ -306,13 +304,16 @@ class EncryptedTransport(TransportWrapper[EncryptedStatistics]):
 
     def _wrap_stream(self, inner: Stream, peer: str, *, accepted: bool) -> EncryptedStream:
         def on_error(error: SealedStreamError) -> None:
+            if error.reason == OUTLIVED_KEY:
+                on_revoked()
+                return
             self._stream_counts[error.reason] += 1
             self._log_throttled(peer, str(error), trio.current_time())
 
         def on_revoked() -> None:
             # No warning: this happens to members too, which then connect with the new key.
-            self._stream_counts[_REVOKED] += 1
-            if self._throttle.admits(_REVOKED, trio.current_time()):
+            self._stream_counts[OUTLIVED_KEY] += 1
+            if self._throttle.admits(OUTLIVED_KEY, trio.current_time()):
                 _log.info("closed a stream with %s, because its key has been removed", peer)
 
         def accepts_plain() -> bool:
