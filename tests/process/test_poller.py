@@ -198,7 +198,11 @@ async def pumping(reasons):
 
 @pytest.mark.parametrize(
     ("end", "reason"),
-    [("close", "ended"), ("reset", "reset"), ("bad", f"{PROTOCOL_ERROR} (shape)")],
+    [
+        ("close", "the peer closed the connection"),
+        ("reset", "connection reset"),
+        ("bad", f"{PROTOCOL_ERROR} (shape)"),
+    ],
 )
 def test_a_pump_reports_a_close_or_error_that_the_poller_detects(end, reason):
     async def test(poller, pair):
@@ -263,7 +267,8 @@ def test_encrypted_records_are_read_in_chunks_and_a_forgery_ends_the_stream(is_f
                 send_nowait(inner[1], record[:-1] + bytes([record[-1] ^ 1]))
             else:
                 await theirs.aclose()
-        assert (reasons, len(errors)) == (["reset" if is_forged else "ended"], is_forged)
+        reason = "connection reset" if is_forged else "the peer closed the connection"
+        assert (reasons, len(errors)) == ([reason], is_forged)
         assert not channel.received.statistics().current_buffer_used
 
     run(test)

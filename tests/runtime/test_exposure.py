@@ -134,4 +134,4 @@ async def test_a_join_with_the_wrong_key_reports_the_key_mismatch():
         with pytest.raises(JoinError) as caught:
             await soon(a.join, ["b:7946"])
         [result] = caught.value.results
-        assert "handshake (b:7946 does not know our key)" in str(result.error)
+        assert "handshake failed (b:7946 does not know our key)" in str(result.error)

@@ -312,7 +312,7 @@ GOOD = encoded(table(record("x"), joining=False))
 async def test_a_seed_that_closes_early_is_reported_as_unreachable(world, nursery, size):
     error = await error_of_join(world, nursery, GOOD[:size])
     assert isinstance(error, PeerUnreachableError)
-    assert str(error).startswith(f"{FAR}: ended")
+    assert str(error).startswith(f"{FAR}: the peer closed the connection")
 
 
 async def test_the_error_suggests_tls_when_a_seed_closes_without_responding(world, nursery):

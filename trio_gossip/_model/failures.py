@@ -6,6 +6,7 @@ These are evidence for the failure detector. None of them alone makes a member f
 from __future__ import annotations
 
 from enum import IntEnum, StrEnum
+from typing import Final
 
 from trio_gossip._util.exports import exported_from
 
@@ -27,6 +28,25 @@ class DialFailure(StrEnum):
     HANDSHAKE = "handshake"
     """The host responded, but the TLS or keyring handshake failed."""
     OTHER = "other"
+
+
+_WORDS_BY_FAILURE: Final = {
+    DialFailure.REFUSED: "refused",
+    DialFailure.TIMED_OUT: "timed out",
+    DialFailure.RESET: "connection reset",
+    DialFailure.ENDED: "the peer closed the connection",
+    DialFailure.UNREACHABLE: "unreachable",
+    DialFailure.HANDSHAKE: "handshake failed",
+    DialFailure.OTHER: "connection failed",
+}
+
+
+def describe_dial_failure(failure: DialFailure, detail: str = "") -> str:
+    """Return what has happened to a stream, for a message that has named the peer."""
+    words = _WORDS_BY_FAILURE[failure]
+    if not detail:
+        return words
+    return detail if failure is DialFailure.OTHER else f"{words} ({detail})"
 
 
 class RefusalReason(IntEnum):

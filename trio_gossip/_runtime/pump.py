@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from trio_gossip._model.failures import DialFailure, describe_dial_failure
 from trio_gossip._process.poller import current_poller
 from trio_gossip._runtime.bursts import BURST_BYTES, BurstStream, as_burst_stream
 from trio_gossip._runtime.tcp_info import count_arrivals
@@ -280,7 +281,7 @@ class Pump:
             return f"{PROTOCOL_ERROR} ({error.reason})"
         finally:
             self._read_error = None
-        return "ended"
+        return describe_dial_failure(DialFailure.ENDED)
 
     async def _read_until_end(self, stream: trio.abc.Stream) -> None:
         """Pass the stream's bytes to the channel.
@@ -383,4 +384,7 @@ class OpeningKey:
 
 def describe_error(error: BaseException) -> str:
     """Return a short description of why a stream could not be opened, or broke."""
-    return classify_dial_error(error).value.replace("_", " ")
+    failure = classify_dial_error(error)
+    if failure in (DialFailure.HANDSHAKE, DialFailure.OTHER):  # these have many causes
+        return describe_dial_failure(failure, str(error) or type(error).__name__)
+    return describe_dial_failure(failure)

@@ -1,5 +1,7 @@
 """When a subscriber dials a publisher, when it stops, and which gap it then reports."""
 
+import errno
+
 import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
@@ -17,6 +19,7 @@ from trio_gossip import MemberFailed, MemberJoined, MemberLeft, MemberReaped, Me
 from trio_gossip._model.failures import DialFailure, RefusalReason
 from trio_gossip._runtime.topics.feeds import REPLACED_SECONDS
 from trio_gossip.codec.messages import Refusal
+from trio_gossip.transport import DialError
 
 PORT_CLOSED = fails(DialFailure.REFUSED)
 BUSY = Refusal(RefusalReason.BUSY, "busy")
@@ -299,6 +302,24 @@ async def test_a_live_publisher_that_cannot_be_read_is_a_gap_in_each_period(host
     assert await arrived(messages, STREAM_TIMEOUT / 2) == []
     assert await arrived(messages, 2 * STREAM_TIMEOUT) == ["unreachable"] * 2
     assert len(host.remarks) == 2
+
+
+@pytest.mark.parametrize(
+    ("error", "reason"),
+    [
+        (OSError(errno.EMFILE, "too many files"), f"[Errno {errno.EMFILE}] too many files"),
+        (trio.ClosedResourceError(), "ClosedResourceError"),
+        (DialError(DialFailure.HANDSHAKE, "wrong key"), "handshake failed (wrong key)"),
+        (OSError(errno.ECONNRESET, "reset"), "connection reset"),
+    ],
+)
+async def test_the_warning_about_an_unreadable_publisher_says_what_happened(host, error, reason):
+    async def dial():
+        raise error
+
+    host.dials = [dial]
+    await arrived(host.subscribe("t"), 1.5 * STREAM_TIMEOUT)
+    assert [remark.text.partition(": ")[2] for remark in host.remarks] == [reason]
 
 
 async def test_a_member_that_leaves_during_a_hanging_dial_is_only_reported_as_gone(host):
