@@ -34,8 +34,10 @@ LOOKUP_SECONDS: Final = 30.0
 class Resolution(Enum):
     """What the lookups of an entry have shown."""
 
+    PENDING = auto()
+    """The first lookup has not ended."""
     UNKNOWN = auto()
-    """No lookup has had an answer yet."""
+    """Every lookup so far has ended without an answer."""
     NO_MACHINE = auto()
     ONE_MACHINE = auto()
     SEVERAL_MACHINES = auto()
@@ -116,12 +118,18 @@ class ListedHosts:
     ) -> None:
         self._is_own = is_own
         self._is_spare = is_spare
-        self._found = {entry: Machine((entry,), Resolution.UNKNOWN) for entry in entries}
+        self._found = {entry: Machine((entry,), Resolution.PENDING) for entry in entries}
         self._looked_up_at = dict.fromkeys(self._found, -math.inf)
         """When the latest lookup of each entry ended. It is infinity while one is running."""
         self._names = {entry for entry in self._found if not is_ip(parse_seed(entry).address.host)}
         self._denials: dict[str, _Denial] = {}
         self.machines = tuple(self._found.values())
+
+    def address_of(self, entry: str) -> str | None:
+        """Return the IP address that an entry spells out, or None if it is a name."""
+        if entry in self._names:
+            return None
+        return parse_seed(entry).address.host.partition("%")[0]
 
     def lookup_due_at(self, entry: str, *, is_silent: bool) -> float:
         """Return when an entry has to be looked up next."""
@@ -158,6 +166,9 @@ class ListedHosts:
             self._support_denials(entry, addresses)
         elif denial is not None and denial.phase is _DenialPhase.RECHECKING:
             self._believe(entry, ())
+        elif addresses is None and self._found[entry].resolution is Resolution.PENDING:
+            self._found[entry] = Machine((entry,), Resolution.UNKNOWN)
+            self.machines = _without_duplicates(self._found.values())
         elif addresses is None:
             return  # an outage of DNS must not stop the cluster, so the last addresses stay
         elif self._found[entry].addresses:

@@ -60,6 +60,7 @@ RETRY_PINGS_MAX: Final = 3
 """Maximum number of members of a silent host that are pinged at once. Each retry draws anew."""
 
 _TEXT_BY_RESOLUTION: Final = {
+    Resolution.PENDING: "is being looked up",
     Resolution.UNKNOWN: "could not be looked up",
     Resolution.NO_MACHINE: "resolves to no machine",
     Resolution.SEVERAL_MACHINES: "resolves to several machines",
@@ -226,6 +227,7 @@ class Lease:
         # lease as if nothing had happened.
         self._notice_lapse(now)
         self._advanced_at = now
+        self._read_addresses(now)
         self._count_votes(now)
         is_granted = self._grant(now)
         # Silence during a lapse proves nothing, because this process may have been paused.
@@ -347,13 +349,22 @@ class Lease:
         is_silent = age > (RENEWAL_SHARE + RETRY_SHARE) * self.seconds
         return self._hosts.lookup_due_at(entry, is_silent=is_silent)
 
-    def _start_lookups(self, now: float) -> list[str]:
-        due = [
+    def _due_entries(self, now: float) -> list[str]:
+        return [
             entry
             for machine in self._contacts
             for entry in machine.entries
             if now >= self._lookup_at(entry, machine)
         ]
+
+    def _read_addresses(self, now: float) -> None:
+        """Settle the entries that need no lookup. This recurs, as the own address may change."""
+        for entry in self._due_entries(now):
+            if address := self._hosts.address_of(entry):
+                self.looked_up(entry, [address], now)
+
+    def _start_lookups(self, now: float) -> list[str]:
+        due = self._due_entries(now)
         for entry in due:
             self._hosts.start_lookup(entry)
         return due
