@@ -126,8 +126,10 @@ trio.run(main)
 
 def test_an_agent_with_the_applications_variables_is_its_third_host(tmp_path):
     page = (DOCS / "operate/deploy.md").read_text("utf-8")
-    exports = shlex.split(" ".join(re.findall(r"(?m)^\$ export (.+)", page)))
-    variables = dict(each.split("=") for each in exports) | {"TRIO_GOSSIP_KEYRING": "cluster.keys"}
+    production = (DOCS / "operate/production.md").read_text("utf-8")
+    exports = re.findall(r"(?m)^export (TRIO_GOSSIP_(?:CLUSTER|JOIN)=.+)", production)
+    variables = dict(each.split("=") for each in shlex.split(" ".join(exports)))
+    variables["TRIO_GOSSIP_KEYRING"] = "cluster.keys"
     Keyring([Key.generate()]).save(tmp_path / "cluster.keys")
     (command,) = re.findall(r"(?m)^\$ trio-gossip (agent .+)", page)
     program = BESIDE_AN_AGENT.format(arguments=command.split())
