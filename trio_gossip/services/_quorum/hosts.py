@@ -125,11 +125,19 @@ class ListedHosts:
         self._denials: dict[str, _Denial] = {}
         self.machines = tuple(self._found.values())
 
-    def address_of(self, entry: str) -> str | None:
-        """Return the IP address that an entry spells out, or None if it is a name."""
-        if entry in self._names:
-            return None
-        return parse_seed(entry).address.host.partition("%")[0]
+    def read_addresses(self) -> bool:
+        """Settle the pending entries that are IP addresses, and return whether there were any.
+
+        Their lookups stay due, because the sockets learn from those whether IPv6 is needed.
+        """
+        pending = [
+            entry
+            for entry, machine in self._found.items()
+            if machine.resolution is Resolution.PENDING and entry not in self._names
+        ]
+        for entry in pending:
+            self._believe(entry, [parse_seed(entry).address.host.partition("%")[0]])
+        return bool(pending)
 
     def lookup_due_at(self, entry: str, *, is_silent: bool) -> float:
         """Return when an entry has to be looked up next."""

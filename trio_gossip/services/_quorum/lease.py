@@ -181,6 +181,9 @@ class Lease:
     def looked_up(self, entry: str, addresses: Collection[str] | None, now: float) -> None:
         """Record the IP addresses of an entry. A denial has none, and None means no answer."""
         self._hosts.end_lookup(entry, addresses, now)
+        self._follow_machines()
+
+    def _follow_machines(self) -> None:
         # An ack counts for the machine that has sent it, and not for an entry that has moved on.
         self._contacts = {
             machine: self._contacts.get(machine) or _Contact() for machine in self._hosts.machines
@@ -227,7 +230,8 @@ class Lease:
         # lease as if nothing had happened.
         self._notice_lapse(now)
         self._advanced_at = now
-        self._read_addresses(now)
+        if self._hosts.read_addresses():
+            self._follow_machines()
         self._count_votes(now)
         is_granted = self._grant(now)
         # Silence during a lapse proves nothing, because this process may have been paused.
@@ -349,22 +353,13 @@ class Lease:
         is_silent = age > (RENEWAL_SHARE + RETRY_SHARE) * self.seconds
         return self._hosts.lookup_due_at(entry, is_silent=is_silent)
 
-    def _due_entries(self, now: float) -> list[str]:
-        return [
+    def _start_lookups(self, now: float) -> list[str]:
+        due = [
             entry
             for machine in self._contacts
             for entry in machine.entries
             if now >= self._lookup_at(entry, machine)
         ]
-
-    def _read_addresses(self, now: float) -> None:
-        """Settle the entries that need no lookup. This recurs, as the own address may change."""
-        for entry in self._due_entries(now):
-            if address := self._hosts.address_of(entry):
-                self.looked_up(entry, [address], now)
-
-    def _start_lookups(self, now: float) -> list[str]:
-        due = self._due_entries(now)
         for entry in due:
             self._hosts.start_lookup(entry)
         return due
