@@ -14,7 +14,7 @@ from trio_gossip._model.events import (
     MemberSuspected,
     Reason,
 )
-from trio_gossip._model.failures import DialFailure, RefusalReason
+from trio_gossip._model.failures import DialFailure, RefusalReason, describe_dial_failure
 from trio_gossip._model.members import Member, MemberState, Versions
 from trio_gossip.codec.messages import (
     Alive,
@@ -128,7 +128,7 @@ def test_a_join_that_cannot_connect_reports_the_reason(failure):
     bench.do("exchange_failed", exchange, failure)
     error = bench.results[1].error
     assert isinstance(error, PeerUnreachableError)
-    assert failure.value.replace("_", " ") in str(error)
+    assert describe_dial_failure(failure) in str(error)
     assert bench.count(f"dial_{failure.value}") == 1
 
 

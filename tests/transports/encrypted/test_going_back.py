@@ -134,7 +134,7 @@ def test_an_open_stream_fails_once_its_key_is_removed_as_leaked():
     assert member.feed_untrusted(thief.seal(b"before")) == b"before"
     rotated(ring, leaked=True)
     late = thief.seal(b"after")
-    with pytest.raises(SealedStreamError, match="removed without a grace period"):
+    with pytest.raises(SealedStreamError, match="has a stream whose key was removed"):
         member.feed_untrusted(late)
 
 
