@@ -200,9 +200,12 @@ async def test_a_variable_that_gives_no_key_stops_the_start(monkeypatch, variabl
     assert "secret" not in text
 
 
-async def test_a_key_in_a_variable_that_the_program_does_not_read_stops_the_start(monkeypatch):
+@pytest.mark.parametrize("wire", ["native", "memberlist", "serf"])
+async def test_a_key_in_a_variable_that_the_program_does_not_read_stops_the_start(
+    monkeypatch, wire
+):
     monkeypatch.setenv("TRIO_GOSSIP_KEY", Key.generate().text)
-    assert "pass env=True" in await error_of(ConfigError)
+    assert "pass env=True" in await error_of(ConfigError, wire=wire)
 
 
 async def test_seeds_in_a_variable_that_the_program_does_not_read_stop_the_start(monkeypatch):
