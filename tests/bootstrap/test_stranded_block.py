@@ -212,3 +212,11 @@ def on_asyncio(arguments, end):
 def test_a_member_in_its_own_thread_raises_only_in_place_of_success(stranded, run, end, expected):
     with pytest.raises(expected):
         run(stranded, end)
+
+
+@pytest.mark.sockets
+def test_closing_a_member_raises_as_the_end_of_its_block_does(stranded):
+    member = start_member(**stranded)
+    member.shared.set_text("motd", "hello")
+    with pytest.raises(PeerUnreachableError, match=LOST):
+        member.close()
