@@ -91,8 +91,6 @@ class Pump:
         self._on_written = on_written
         self._sendable = trio.lowlevel.ParkingLot()
         """Holds the writer task while there is nothing to send."""
-        self._is_writer_parked = False
-        """Whether ``_sendable`` holds it. Each frame asks, and the lot's own answer is slower."""
         self._sent = trio.lowlevel.ParkingLot()
         """Holds the reader task while more than ``unsent_max`` frames wait for the writer."""
         self._rest: bytes | None = None
@@ -112,14 +110,13 @@ class Pump:
 
     def _wake_writer(self) -> None:
         """Write a lone frame immediately, which saves a pass of the loop. Batch all others."""
-        if not self._is_writer_parked:  # the writer is busy, or has been woken
+        if not self._sendable:  # the writer is busy, or has been woken or cancelled
             return
         channel = self._channel
         if not channel.is_writing and channel.has_lone_batch():
             self._write_nowait()
             if not channel.is_writing:
                 return
-        self._is_writer_parked = False
         self._sendable.unpark_all()
 
     def flush(self) -> None:
@@ -221,7 +218,6 @@ class Pump:
                 # If `is_writing` is set during this wait, `_write_nowait` has begun a batch and
                 # left its rest. That must be sent before another batch is taken.
                 while not (channel.has_data or channel.is_writing):
-                    self._is_writer_parked = True
                     await self._sendable.park()
                 if not channel.is_writing:
                     await self._send_batch(stream, seconds)
@@ -230,8 +226,6 @@ class Pump:
         except STREAM_ERRORS:  # the reader gets the error too, after what has already arrived
             self._unsent_max = math.inf
             self._sent.unpark_all()
-        finally:
-            self._is_writer_parked = False
 
     async def _send_rest(self, stream: trio.abc.Stream, seconds: float) -> None:
         """Send what a write without blocking has left, and raise TooSlowError if a part is slow.
