@@ -263,7 +263,7 @@ def test_a_stream_times_out_on_a_host_crash_but_ends_quickly_on_a_process_crash(
         assert simulation.run_until(lambda: token in results, 60.0)
         errors.append((str(results[token].error), simulation.now - began))
     (killed, soon), (gone, late) = errors
-    assert "ended" in killed
+    assert "the peer closed the connection" in killed
     assert "timed" in gone
     assert soon < 1.0 < late
 
