@@ -11,8 +11,8 @@ import pytest
 from tests.fuzz import replay, run
 from tests.fuzz.distil import steps_of
 from tests.fuzz.steps import Meter, timed
-from tests.fuzz.targets import CORPUS, TARGETS
-from trio_gossip.codec._memberlist import MemberlistCodec
+from tests.fuzz.targets import TARGETS
+from tests.project.files import ROOT
 
 LOG = """
 #2      INITED cov: 12 ft: 20 corp: 2/9b exec/s: 0 rss: 64Mb
@@ -84,21 +84,30 @@ def test_a_replay_times_every_input_and_names_the_slow_ones(tmp_path, monkeypatc
     assert replay.report("packet", [tmp_path], is_timed=False).keys() == {"inputs", "grown_bytes"}
 
 
-def replayed_outcome(target):
-    return run.Outcome(target, replay=replay.report(target, [CORPUS / target]))
+LEAKING = """
+from tests.fuzz import replay, run
+from tests.fuzz.targets import CORPUS
+from trio_gossip.codec._memberlist import MemberlistCodec
+
+def has_grown(target):
+    return run.Outcome(target, replay=replay.report(target, [CORPUS / target])).has_grown
+
+def leaking(self, data):
+    kept.append(bytearray(data[:8]))
+    return unpack(self, data)
+
+print(has_grown("go_members"))
+unpack, kept = MemberlistCodec.unpack_untrusted, []
+MemberlistCodec.unpack_untrusted = leaking
+print(has_grown("go_members"))
+"""
 
 
 @pytest.mark.long
-def test_a_codec_that_keeps_a_few_bytes_of_each_packet_is_reported(monkeypatch):
-    assert not replayed_outcome("go_members").has_grown
-    unpack, kept = MemberlistCodec.unpack_untrusted, []
-
-    def leaking(self, data):
-        kept.append(bytearray(data[:8]))
-        return unpack(self, data)
-
-    monkeypatch.setattr(MemberlistCodec, "unpack_untrusted", leaking)
-    assert replayed_outcome("go_members").has_grown
+def test_a_codec_that_keeps_a_few_bytes_of_each_packet_is_reported():
+    # tracemalloc counts all threads, so what those of earlier tests free could hide the leak.
+    output = subprocess.check_output([sys.executable, "-c", LEAKING], cwd=ROOT, text=True)
+    assert output.split() == ["False", "True"]
 
 
 @pytest.mark.long
