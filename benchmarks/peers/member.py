@@ -6,6 +6,8 @@ processes of a host share. It accepts ``{"do": "statistics"}`` and
 their times until the next statistics, because printing each would add to its CPU time. When
 standard input closes, it exits immediately without a leave message. ``memberlist/main.go``
 implements the same protocol.
+
+Each library runs with its defaults, so this member encrypts its traffic, and the Go one does not.
 """
 
 from __future__ import annotations
@@ -29,7 +31,12 @@ from detection.profiles import config_of
 
 from trio_gossip import Cluster, JoinError, serve_cluster
 from trio_gossip._model import events
-from trio_gossip_transports import SocketTransport, open_socket_transport
+from trio_gossip_transports import (
+    EncryptedTransport,
+    Keyring,
+    SocketTransport,
+    open_socket_transport,
+)
 
 KINDS = {
     events.MemberJoined: "member_joined",
@@ -65,7 +72,8 @@ async def main() -> None:
         await open_socket_transport(options.host, options.port) as transport,
         trio.open_nursery() as nursery,
     ):
-        cluster = await nursery.start(serve_cluster, config, transport)
+        encrypted = EncryptedTransport(transport, Keyring([bytes(32)]))
+        cluster = await nursery.start(serve_cluster, config, encrypted)
         with cluster.events() as seen:
             write_line(event="started", member=options.name, address=str(transport.local_address))
             # A member that restarts on its old port is pinged immediately, so it may already know
