@@ -165,8 +165,9 @@ async def test_a_member_that_cannot_fetch_the_writes_raises_and_saves_no_success
         add_ballast(a)
         gossip_network.set_faults(latency=(0.03, 0.05))
         nursery.start_soon(b.join, ["a"])
-        while not any(job.is_done for job in b.jobs()):
-            await trio.sleep(0.01)
+        with trio.fail_after(60):
+            while not any(job.is_done for job in b.jobs()):
+                await trio.sleep(0.01)
         await gossip_network.crash(a)
         with pytest.raises(UnconfirmedError, match="could not fetch"):
             await writer.call(b)
