@@ -104,6 +104,38 @@ async def test_a_member_whose_seed_is_unencrypted_fails_at_its_start():
         assert "plain=True" in await error_of(JoinError, join=[a.local.address])
 
 
+async def test_a_later_join_of_an_unencrypted_seed_names_plain():
+    async with member("a", plain=True) as a, member("b") as b:
+        with pytest.raises(JoinError, match="plain=True") as caught:
+            await b.join([a.local.address])
+    assert "plain=True" in str(caught.value.results[0].error)  # which the command `join` prints
+
+
+async def test_plain_is_not_offered_for_an_absent_seed():
+    async with member("b") as b:
+        with pytest.raises(JoinError) as caught:
+            await b.join(["127.0.0.1:1"])
+    assert "plain" not in str(caught.value)
+
+
+async def test_plain_is_not_offered_to_a_member_with_a_keyring():
+    async with member("a", plain=True) as a, member("b", keyring=Keyring([Key.generate()])) as b:
+        with pytest.raises(JoinError, match="does not encrypt") as caught:
+            await b.join([a.local.address])
+    assert "plain" not in str(caught.value)
+
+
+@pytest.mark.long
+async def test_a_start_that_does_not_wait_names_plain_in_its_log(caplog):
+    async with (
+        member("a", plain=True) as a,
+        member("b", join=[a.local.address], start_timeout=0),
+    ):
+        with trio.fail_after(PATIENCE):
+            while "plain=True" not in caplog.text:
+                await trio.lowlevel.checkpoint()
+
+
 @pytest.mark.slow
 async def test_a_rejected_start_does_not_wait_for_a_silent_seed():
     endless = {"start_timeout": None, "stream_timeout": 10 * PATIENCE}
