@@ -58,10 +58,18 @@ def test_a_name_keeps_its_dots(agent_settings):
     assert found.config.tags == {"app.name": "shop", "app.v": "1.10", "a.b": "c"}
 
 
-@pytest.mark.parametrize("typed", ["true", "false", '["a", "b"]', "{}"])
-def test_a_tag_that_is_no_text_is_refused_with_its_line(check, typed):
-    error = refusal(*check(f'[tag]\nrole = "web"\nv = {typed}'))
-    assert "agent.toml:4: the tag 'v' must be a string: put its value in quotes" in error
+@pytest.mark.parametrize(
+    ("typed", "text"),
+    [
+        ("true", "True"),
+        ("false", "False"),
+        ('["a", "b"]', "['a', 'b']"),
+        ("[1, 2.50]", "[1, 2.5]"),
+        ("{}", "{}"),
+    ],
+)
+def test_a_boolean_or_a_list_gives_pythons_text(agent_settings, typed, text):
+    assert agent_settings(file=f"{BIND}[tag]\nv = {typed}").config.tags == {"v": text}
 
 
 def test_a_name_with_a_dot_cannot_be_given_twice(check):
