@@ -171,6 +171,10 @@ def test_an_expression_may_name_its_zone(prefix, zone):
     assert Cron(f"{prefix} @daily", zone).id == Cron("0 0 * * *", BERLIN).id
 
 
+def test_the_byte_order_mark_of_a_file_is_ignored():
+    assert Cron("\ufeff0 3 * * *\r\n", "UTC").id == Cron("0 3 * * *", "UTC").id
+
+
 @pytest.mark.parametrize(
     ("expression", "cause"),
     [

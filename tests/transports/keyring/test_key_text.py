@@ -14,8 +14,8 @@ ONE = Key(K1).text
 TWO = Key(K2).text
 
 
-def test_quotes_around_a_key_are_ignored():
-    for text in (f'"{ONE}"', f"' {ONE}'\n"):
+def test_quotes_and_a_byte_order_mark_around_a_key_are_ignored():
+    for text in (f'"{ONE}"', f"' {ONE}'\n", f"\ufeff{ONE}"):
         assert Key.parse(text) == Key(K1)
 
 

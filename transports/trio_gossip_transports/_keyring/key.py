@@ -62,7 +62,7 @@ class Key:
             ValueError: ``text`` is not the base64 of 16, 24 or 32 bytes. The message does not
                 include the text.
         """
-        plain = text.strip().strip("\"' ").rstrip("=")
+        plain = text.strip().strip("\ufeff\"' ").rstrip("=")
         try:
             secret = base64.b64decode(plain + "=" * (-len(plain) % 4), validate=True)
         except (binascii.Error, ValueError):
