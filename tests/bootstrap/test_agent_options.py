@@ -35,7 +35,17 @@ async def test_settings_can_be_passed_as_keyword_arguments():
         assert a.config == Config.wan(name="a", probe_interval=7)
     async with open_member("a", HERE, config=Config.safe(name="x"), packet_bytes_max=4000) as a:
         assert a.config == Config.safe(name="a", packet_bytes_max=4000)
-        assert a._driver.transport.inner.packet_limit == 4000
+        assert a._driver.transport.packet_limit == 4000
+
+
+async def test_the_key_of_the_user_takes_no_room_from_a_packet():
+    async with open_member("a", HERE, **QUICK) as a:
+        assert a._driver.transport.packet_limit == a.config.packet_bytes_max
+
+
+async def test_a_keyring_keeps_its_encrypted_packets_within_the_limit():
+    async with open_member("a", HERE, keyring=Keyring([Key.generate()]), **QUICK) as a:
+        assert a._driver.transport.inner.packet_limit == a.config.packet_bytes_max
 
 
 async def test_an_advertised_host_gets_the_bound_port():
