@@ -85,11 +85,12 @@ async def test_plain_does_not_turn_a_keyring_off():
         assert is_encrypted(a)
 
 
-async def test_a_plain_member_cannot_join_a_default_one():
+async def test_a_plain_member_cannot_join_a_default_one(caplog):
     async with member("a") as a, member("b", plain=True) as b:
         with pytest.raises(JoinError):
             await b.join([a.local.address])
         assert names(a) == ["a"]
+    assert "start it with plain=True" in caplog.text
 
 
 async def test_the_member_of_another_user_fails_at_its_start(become_user):
