@@ -18,6 +18,8 @@ from trio_gossip import ConfigError, JoinError, start_member
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
+NAMED = "it belongs to the cluster 'shop', and this member to a cluster without a name"
+
 OLD_WORKER = """
 import json, sys
 from trio_gossip import start_member
@@ -95,9 +97,20 @@ def test_an_unchanged_worker_fails_beside_unnamed_ones_and_names_the_cure(old_wo
             assert work(new) == (["new", "old"], [])
 
 
-def test_a_worker_with_only_a_cluster_name_does_not_start_apart(old_worker, options):
+def saved_keys(old_worker, **options):
+    """Roll back to a worker of the previous release, and return the keys that it starts with."""
+    with old_worker("rollback", **options) as old:
+        assert old["runs"] == []
+    return [key for key in old["keys"] if key != "rollback"]
+
+
+def test_a_worker_with_only_a_cluster_name_neither_starts_apart_nor_takes_the_store(
+    old_worker, options
+):
     with old_worker("old", **options), pytest.raises(JoinError, match="plain=True"):
         start_member("new", cluster="shop", **options)
+
+    assert saved_keys(old_worker, **options) == ["old", "old at its end"]
 
 
 def test_an_unnamed_cluster_takes_a_name_in_a_full_restart_and_keeps_its_store(old_worker, options):
@@ -107,17 +120,43 @@ def test_an_unnamed_cluster_takes_a_name_in_a_full_restart_and_keeps_its_store(o
     with start_member("new", cluster="shop", **options) as new:
         assert work(new) == (["new", "old", "old at its end"], [])
 
-    with old_worker("rollback", **options) as old:
-        assert (old["keys"], old["runs"]) == (["new", "old", "old at its end", "rollback"], [])
+    assert saved_keys(old_worker, cluster="shop", **options) == ["new", "old", "old at its end"]
 
 
-def test_an_unnamed_cluster_takes_a_name_in_a_reload_and_keeps_its_store(old_worker, options):
-    # The new worker outlasts the old one.
+def test_an_unnamed_cluster_takes_a_name_in_a_reload_and_keeps_its_store(
+    old_worker, options, tmp_path
+):
+    # The new worker outlasts the old one, and saves the write that the store refuses to that one.
     with ExitStack() as new_workers, old_worker("old", **options):
         new = start_member("new", cluster="shop", plain=True, **options)
         new_workers.enter_context(new)
         assert work(new) == (["new", "old"], [])
         assert {member.name for member in new.members()} == {"new", "old"}
+        new.backup(tmp_path / "backup.db")  # it saves first, which records the name
 
-    with old_worker("rollback", **options) as old:
-        assert (old["keys"], old["runs"]) == (["new", "old", "old at its end", "rollback"], [])
+    assert saved_keys(old_worker, cluster="shop", **options) == ["new", "old", "old at its end"]
+
+
+def test_an_unnamed_worker_that_outlasts_the_named_ones_reports_its_unsaved_write(
+    old_worker, options, capfd
+):
+    with (
+        old_worker("old", **options),
+        start_member("new", cluster="shop", plain=True, **options) as new,
+    ):
+        work(new)
+
+    logged = capfd.readouterr().err
+    assert "stopping with unsaved changes" in logged
+    assert NAMED in logged
+
+
+def test_a_rollback_without_the_name_fails_and_says_why(old_worker, options, capfd):
+    with old_worker("old", **options):
+        pass
+    with start_member("new", cluster="shop", **options) as new:
+        work(new)
+
+    with pytest.raises(json.JSONDecodeError), old_worker("rollback", **options):  # no report
+        pass
+    assert NAMED in capfd.readouterr().err

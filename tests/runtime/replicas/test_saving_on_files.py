@@ -47,6 +47,16 @@ def test_the_store_and_the_commands_backup_have_the_state(store, tmp_path):
     assert words_in(store) == words_in(tmp_path / "backup.db") == {b"precious"}
 
 
+@pytest.mark.long
+def test_a_changed_replica_gives_an_unnamed_store_its_name(store):
+    with worker_with(store, cluster="typo"):
+        pass
+    with worker_with(store, cluster="shop") as worker:
+        worker.words.add(b"new")
+    with pytest.raises(ConfigError, match="belongs to the cluster 'shop'"):
+        check_store(str(store), Config.lan(name="a", cluster="blog"))
+
+
 def test_a_flipped_byte_fails_the_check_of_the_configuration(store):
     store.write_bytes(store.read_bytes().replace(b"precious", b"previous"))
     with pytest.raises(ConfigError, match="saved replica has a wrong checksum"):

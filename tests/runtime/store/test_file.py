@@ -66,6 +66,33 @@ def test_a_removal_spares_a_row_that_another_process_has_advanced(path, name, ol
     assert contents(path) == {(name, "newer"): newer}
 
 
+def test_of_two_clusters_that_have_opened_an_unnamed_store_only_the_first_can_write(path):
+    write(opened(path, cluster=""), "max", old=b"1")
+    shop = opened(path, cluster="shop")
+    blog = opened(path, cluster="blog")
+    write(shop, "max", first=b"1")
+    with pytest.raises(UnusableError, match="belongs to the cluster 'shop'"):
+        write(blog, "max", second=b"1")
+    assert contents(path) == {("max", "old"): b"1", ("max", "first"): b"1"}
+
+
+@pytest.mark.parametrize(
+    "batch",
+    [
+        Batch([], []),
+        Batch([(("max", "old"), b"1")], []),
+        Batch([], [(("max", "old"), b"1")]),
+        Batch([], [], notes=[(("max", "note"), b"1")]),
+    ],
+    ids=["nothing", "a removal", "a loaded record", "a note"],
+)
+def test_a_member_that_saves_nothing_new_leaves_a_store_unnamed(path, batch):
+    unnamed = opened(path, cluster="")
+    write(unnamed, "max", old=b"1")
+    assert opened(path, cluster="typo").write(batch)
+    assert write(unnamed, "max", new=b"1")
+
+
 def test_a_table_that_this_build_does_not_know_is_left_alone(path):
     write(opened(path), "sets", k=b"ab")
     write(opened(path, tables={"max": TABLES["max"]}), "max", k=b"1")

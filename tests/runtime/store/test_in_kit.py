@@ -315,14 +315,19 @@ async def test_a_member_that_the_store_is_not_for_does_not_start(gossip_network,
 
 
 @pytest.mark.long
-async def test_an_unnamed_cluster_keeps_its_store_when_it_takes_a_name_and_drops_it(gossip_network):
+async def test_an_unnamed_cluster_keeps_its_store_when_it_takes_a_name(gossip_network):
     written = []
-    for number, cluster in enumerate(["", "shop", ""]):
+    for number, cluster in enumerate(["", "", "shop", "shop"]):
         async with gossip_network.cluster("a", store=STORE, cluster=cluster) as a:
             assert list(shown(a)) == written
             written.append(f"key {number}")
             a.shared.set_text(written[-1], "value")
             await a.leave()
+
+    for other in ("blog", ""):
+        with pytest.raises(ConfigError, match="it belongs to the cluster 'shop'"):
+            async with gossip_network.cluster("a", store=STORE, cluster=other):
+                pass
 
 
 # -- programs --------------------------------------------------------------------------------------
