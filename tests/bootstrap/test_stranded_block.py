@@ -1,7 +1,9 @@
 """A block whose keys have reached nobody does not end with success."""
 
 import asyncio
+import json
 import socket
+import subprocess
 import sys
 
 import pytest
@@ -102,6 +104,15 @@ async def test_a_join_that_outlasts_the_drain_raises_too(errors_of, gossip_netwo
 async def test_a_name_that_does_not_exist_raises_too(errors_of, gossip_network):
     gossip_network.unresolvable("typo")
     assert await errors_of(set_key, join=["typo"])
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{"join": [f"{HOME}:9000"]}, {"join": [f"{HOME}:7946"], "bind": "0.0.0.0:9000"}],
+    ids=str,
+)
+async def test_a_seed_at_another_port_of_the_own_host_raises_too(errors_of, options):
+    assert await errors_of(set_key, **options)
 
 
 @pytest.mark.parametrize("body", [read, set_own_state, publish, let_a_key_expire])
@@ -220,3 +231,19 @@ def test_closing_a_member_raises_as_the_end_of_its_block_does(stranded):
     member.shared.set_text("motd", "hello")
     with pytest.raises(PeerUnreachableError, match=LOST):
         member.close()
+
+
+UNCLOSED = """
+import json, sys
+from trio_gossip import start_member
+
+start_member(**json.loads(sys.argv[1])).shared.delete("motd")
+"""
+
+
+@pytest.mark.sockets
+@pytest.mark.parametrize(("changes", "reports"), [({}, 1), ({"join": []}, 0)], ids=str)
+def test_an_exit_without_close_logs_the_loss_if_the_member_has_seeds(stranded, changes, reports):
+    command = [sys.executable, "-c", UNCLOSED, json.dumps(stranded | changes)]
+    ended = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60)
+    assert ended.stderr.count(LOST) == reports
