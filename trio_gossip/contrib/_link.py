@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 from trio_gossip import ClusterStoppedError, Gap, LocalProtocolError
 from trio_gossip.contrib._delivery import Delivery
 from trio_gossip.contrib._parts import WHOLE_BYTES_MAX, Joiner, split
+from trio_gossip.contrib._start import RestOfStart
 
 if TYPE_CHECKING:
     from trio_gossip import BlockingCluster, TopicMessage
@@ -43,13 +44,15 @@ class Link:
     Attributes:
         name: The member's name.
         lock: A lock for the adapter's own setup, which a forked child does not share.
+        rest_of_start: What to wait for before the member is handed to the program.
     """
 
-    def __init__(self, cluster: BlockingCluster, losses: Losses) -> None:
+    def __init__(self, cluster: BlockingCluster, losses: Losses, start_deadline: float) -> None:
         self.cluster = cluster
         self.losses = losses
         self.name = cluster.local.name
         self.lock = threading.RLock()
+        self.rest_of_start = RestOfStart(cluster, start_deadline)
         self._is_detached = False
         self._subscriptions: list[Any] = []
         self._delivery = Delivery(cluster, losses)

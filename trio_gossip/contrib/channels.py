@@ -88,6 +88,8 @@ class GossipChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # the base ha
     async def start(self, cluster: Cluster[Any] | BlockingCluster | None = None) -> BlockingCluster:
         """Start a member ahead of the first use, or use the program's, and return it.
 
+        Like :func:`~trio_gossip.open_member`, this waits for the cluster's keys.
+
         Args:
             cluster: A running member to use in place of the adapter's own; see :ref:`lend-member`.
 
@@ -98,7 +100,9 @@ class GossipChannelLayer(BaseChannelLayer):  # type: ignore[misc]  # the base ha
         """
         if cluster is not None:
             self._member.borrow(cluster)
-        return (await self._member.start_async()).cluster
+        link = await self._member.start_async()
+        await link.rest_of_start.wait_async()
+        return link.cluster
 
     async def close(self) -> None:
         """Flush sent messages, and detach from a lent member or stop the layer's own.

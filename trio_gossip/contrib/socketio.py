@@ -265,6 +265,8 @@ class AsyncGossipManager(_OnTopics, AsyncPubSubManager):  # type: ignore[misc]  
     async def start(self, cluster: Cluster[Any] | BlockingCluster | None = None) -> BlockingCluster:
         """Start a member ahead of the first use, or use the program's, and return it.
 
+        Like :func:`~trio_gossip.open_member`, this waits for the cluster's keys.
+
         Args:
             cluster: A running member to use in place of the adapter's own; see :ref:`lend-member`.
 
@@ -275,7 +277,10 @@ class AsyncGossipManager(_OnTopics, AsyncPubSubManager):  # type: ignore[misc]  
         """
         if cluster is not None:
             self._member.borrow(cluster)
-        return self._listen_on(await self._member.start_async()).link.cluster
+        link = await self._member.start_async()
+        self._listen_on(link)
+        await link.rest_of_start.wait_async()
+        return link.cluster
 
     async def close(self) -> None:
         """Flush emitted messages, and detach from a lent member or stop the manager's own."""
@@ -299,7 +304,7 @@ class AsyncGossipManager(_OnTopics, AsyncPubSubManager):  # type: ignore[misc]  
     async def _prepare_for_client(self) -> None:
         self._server_pid = os.getpid()
         if not self.write_only:
-            await self.start()
+            self._listen_on(await self._member.start_async())
 
     async def _handle_emit(self, message: dict[str, Any]) -> None:
         if not self._is_for_others(message):
@@ -336,14 +341,22 @@ class GossipManager(_OnTopics, PubSubManager):  # type: ignore[misc]  # an untyp
         self._server_pid = os.getpid()
         try:
             if not self.write_only:
-                self.start()
+                self._start_listening()
         except BaseException:
             self.server.manager_initialized = False  # the next client tries again
             raise
 
     def start(self) -> BlockingCluster:
-        """Start the member ahead of the first use, and return it."""
-        return self._use(self._member.start(), listen=True).link.cluster
+        """Start the member ahead of the first use, and return it.
+
+        Like :func:`~trio_gossip.start_member`, this waits for the cluster's keys.
+        """
+        link = self._start_listening()
+        link.rest_of_start.wait()
+        return link.cluster
+
+    def _start_listening(self) -> Link:
+        return self._use(self._member.start(), listen=True).link
 
     def close(self) -> None:
         """Flush emitted messages and leave the cluster."""
@@ -364,7 +377,7 @@ class GossipManager(_OnTopics, PubSubManager):  # type: ignore[misc]  # an untyp
     def _prepare_for_client(self) -> None:
         self._server_pid = os.getpid()
         if not self.write_only:
-            self.start()
+            self._start_listening()
 
     def _handle_emit(self, message: dict[str, Any]) -> None:
         if not self._is_for_others(message):
