@@ -8,6 +8,7 @@ import pytest
 
 from tests.cli.processes import command
 from trio_gossip import open_member
+from trio_gossip._bootstrap.options import values
 from trio_gossip._control.key_warnings import (
     UNKNOWN_KEY_WARNING,
     other_keys_warning,
@@ -50,6 +51,30 @@ async def test_installed_keys_are_named_only_after_an_unknown_id(socket_folder):
     assert OLD.fingerprint in wrong.stderr
     assert NEW.fingerprint not in wrong.stderr
     assert right.stderr == ""
+
+
+@pytest.mark.long
+async def test_a_key_from_a_variable_is_removed_with_success_and_a_reminder(socket_folder):
+    def from_variable(name, **options):
+        keyring = values.keys(f"{OLD.text} {NEW.text}")
+        return open_member(name, "127.0.0.1:0", keyring=keyring, leave_linger=0.0, **options)
+
+    async def keys(*arguments):
+        done = await command("keys", *arguments, "--json", "--control", path)
+        return done.exit_code, json.loads(done.stdout)["members"]
+
+    path = str(socket_folder / "socket")
+    async with from_variable("a", control=path) as a, from_variable("b", join=[a.local.address]):
+        await a.wait_member("b")
+        code, members = await keys("remove", "--leaked", OLD.fingerprint)  # still the primary
+        assert code == 1
+        assert not any("warning" in each for each in members)
+
+        for step in (["use", NEW.fingerprint], ["remove", "--leaked", OLD.fingerprint], ["list"]):
+            code, members = await keys(*step)
+            assert code == 0
+            assert all("TRIO_GOSSIP_KEY; make the same" in each["warning"] for each in members)
+        assert [each["keys"] for each in members] == [[NEW.fingerprint]] * 2
 
 
 def test_the_members_own_warning_stays_in_its_row():

@@ -102,12 +102,13 @@ def test_no_key_is_installed_over_the_keys_of_a_variable():
         store.check_install(NEW.id)
 
 
-def test_a_change_to_the_keys_of_a_variable_takes_effect_and_counts_as_unsaved(caplog):
+def test_a_change_to_the_keys_of_a_variable_takes_effect_with_a_warning(caplog):
     store = KeyringStore(values.keys(f"{OLD.text} {NEW.text}"), lambda: "")
     store.use(NEW.id)
-    assert "TRIO_GOSSIP_KEY" in store.unsaved()
-    store.use(OLD.id)
     assert store.unsaved() == ""
+    assert "TRIO_GOSSIP_KEY; make the same change there" in store.warning()
+    store.use(OLD.id)
+    assert store.warning() == ""
     caplog.clear()
     store.use(NEW.id)
     store.remove(OLD.id, leaked=True)
