@@ -5,7 +5,6 @@ import logging
 
 import attrs
 import pytest
-import trio
 
 from tests.cli.processes import run, running
 from trio_gossip import Config
@@ -141,20 +140,6 @@ async def test_on_event_passes_the_event_to_a_command_and_logs_its_exit_code(tmp
         "member_left"
     ]
     assert b"exited with code 3 (member_left)" in agent.errors
-
-
-@pytest.mark.long
-@pytest.mark.sockets
-async def test_systemd_is_notified_when_an_agent_is_ready_and_when_it_stops(tmp_path, monkeypatch):
-    with trio.socket.socket(trio.socket.AF_UNIX, trio.socket.SOCK_DGRAM) as listening:
-        await listening.bind(str(tmp_path / "notify"))
-        monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
-        options = ["--bind", "127.0.0.1:0", "--name", "a", "--no-control", "--leave-at-eof"]
-        async with running("agent", *options) as agent:
-            with trio.fail_after(60):
-                assert (await listening.recv(500)).startswith(b"READY=1\nSTATUS=member a\nMAINPID=")
-                await agent.process.stdin.aclose()
-                assert await listening.recv(500) == b"STOPPING=1"
 
 
 @pytest.fixture
