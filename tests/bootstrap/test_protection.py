@@ -137,6 +137,29 @@ async def test_a_start_that_does_not_wait_names_plain_in_its_log(caplog):
                 await trio.lowlevel.checkpoint()
 
 
+async def warning_of_a_member_without_seeds(caplog, **options):
+    """Return what that member logs when an unencrypted one cannot join it."""
+    async with (
+        member("a", **options) as a,
+        member("b", plain=True, join=[a.local.address], start_timeout=0),
+    ):
+        with trio.fail_after(PATIENCE):
+            while "cannot join this member" not in caplog.text:
+                await trio.sleep(0.01)
+    return next(text for text in caplog.messages if "cannot join this member" in text)
+
+
+@pytest.mark.long
+async def test_a_member_without_seeds_names_plain_when_others_cannot_join_it(caplog):
+    assert "plain=True" in await warning_of_a_member_without_seeds(caplog)
+
+
+@pytest.mark.long
+async def test_a_member_with_a_keyring_does_not_name_plain_when_others_cannot_join_it(caplog):
+    keyring = Keyring([Key.generate()])
+    assert "plain" not in await warning_of_a_member_without_seeds(caplog, keyring=keyring)
+
+
 @pytest.mark.slow
 async def test_a_rejected_start_does_not_wait_for_a_silent_seed():
     endless = {"start_timeout": None, "stream_timeout": 10 * PATIENCE}
