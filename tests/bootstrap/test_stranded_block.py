@@ -115,6 +115,13 @@ async def test_a_seed_at_another_port_of_the_own_host_raises_too(errors_of, opti
     assert await errors_of(set_key, **options)
 
 
+@pytest.mark.parametrize(("port", "raises"), [(0, 1), (9000, 1), (7946, 0), (17946, 0)])
+async def test_a_seed_without_a_port_is_the_member_only_if_a_search_finds_its_port(
+    errors_of, port, raises
+):
+    assert len(await errors_of(set_key, join=[HOME], bind=f"0.0.0.0:{port}")) == raises
+
+
 @pytest.mark.parametrize("body", [read, set_own_state, publish, let_a_key_expire])
 async def test_a_block_without_keys_to_lose_stays_quiet(errors_of, body):
     assert not await errors_of(body, join=[DOWN])
