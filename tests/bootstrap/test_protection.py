@@ -342,9 +342,10 @@ def certified(tmp_path):
 @pytest.mark.long
 @pytest.mark.parametrize("plain", [False, True])
 async def test_certificates_alone_cover_packets_unless_the_member_is_plain(certified, plain):
+    patient = {"probe_interval": 10, "probe_timeout": 5}  # the ping may include a TLS handshake
     async with (
         member("a", plain=plain, **certified("a")) as a,
-        member("b", plain=plain, join=[a.local.address], **certified("b")) as b,
+        member("b", plain=plain, join=[a.local.address], **certified("b"), **patient) as b,
     ):
         await b.ping("a")
         assert b._driver.transport.is_protected is not plain
