@@ -1,7 +1,8 @@
 """Shared state: a server that does not find a setting at its start writes the default.
 
-The default then replaces the operator's value everywhere. That takes two faults on one process:
-it restarts while its links are so slow that ``open_member`` returns without the state.
+The default then replaces the operator's value everywhere. The server limits its start to two
+seconds, so that takes two faults on one process: it restarts while its links are so slow that
+``open_member`` returns without the state.
 """
 
 from contextlib import asynccontextmanager
@@ -23,7 +24,7 @@ RAISED_QUOTA = 500
 def create_app(run):
     @asynccontextmanager
     async def lifespan(_app):
-        async with open_member(join=SERVERS) as cluster:
+        async with open_member(join=SERVERS, start_timeout=2) as cluster:
             if not run.fixed and cluster.shared.get_json("quota") is None:
                 cluster.shared.set_json("quota", DEFAULT_QUOTA)
             yield {"cluster": cluster, "database": run.database.connect(cluster.local.name)}
