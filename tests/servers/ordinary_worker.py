@@ -86,6 +86,8 @@ async def obey(cluster, command):
             await cluster.trigger_job("clean-up")
         case ["once", key]:
             await cluster.run_once(key, migrate, key)
+        case ["forget", name]:
+            await cluster.forget(name)
         case _:
             raise ValueError(f"unknown command: {command}")
     report("obeyed", command)

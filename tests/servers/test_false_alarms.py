@@ -91,10 +91,17 @@ def check_that_all_was_quiet(cluster):
 
 
 def check_that_a_split_is_reported(cluster):
-    side = HOSTS[:2]
+    side = HOSTS[:2]  # it has the first address, and so wins the tie
+    winners = [worker for worker in cluster.running if worker.host in side]
+    losers = [worker for worker in cluster.running if worker.host not in side]
     with cluster.split(side):
-        cluster.wait_until_all_see(len(cluster.running) // 2)
-        cluster.command(cluster.running, "once invoice")
+        cluster.wait_until_all_see(len(winners))
+        cluster.command(winners, "once invoice")
+        cluster.wait_until(lambda: is_logged(cluster, "silent hosts may be running the jobs"))
+        # An operator's mistake ends the wait, so that both sides run the jobs.
+        for worker in winners:
+            cluster.command(losers[:1], f"forget {worker.name}")
+        cluster.command(losers, "once invoice")
     assert cluster.all("ran once").count("invoice") == 2
 
     cluster.wait_until(lambda: is_logged(cluster, "'invoice' has succeeded twice"))
