@@ -15,16 +15,48 @@ HONEST = (8, 2, 5, 16, 1, 1, 0, 0)
 HOSTILE = (8, 2, 5, 16, 1, 0, 6, 1)
 
 
+def play_history(seed, weights):
+    rng = random.Random(seed)
+    steps = (
+        step(action | rng.randrange(32) << 3, rng.randbytes(rng.choice((0, 3, 3, 5))))
+        for action in rng.choices(range(8), weights, k=STEPS_MAX)
+    )
+    rpc_calls(b"".join(steps))
+
+
 @pytest.mark.history(38, quick=1)
 @pytest.mark.parametrize("weights", [HONEST, HOSTILE], ids=["honest", "hostile"])
 def test_every_call_ends_once_and_frees_its_resources(gossip_seed, weights):
     for seed in range(4 * gossip_seed, 4 * gossip_seed + 4):
-        rng = random.Random(seed)
-        steps = (
-            step(action | rng.randrange(32) << 3, rng.randbytes(rng.choice((0, 3, 3, 5))))
-            for action in rng.choices(range(8), weights, k=STEPS_MAX)
-        )
-        rpc_calls(b"".join(steps))
+        play_history(seed, weights)
+
+
+@pytest.mark.parametrize(
+    ("found", "weights"),
+    [(7196686730075, HONEST), (7196683847409, HOSTILE), (1000000277, HONEST), (1000001133, HONEST)],
+    ids=["partial request", "three partial requests", "second grant", "paused stream"],
+)
+def test_histories_that_cut_granted_requests_leave_no_slot_taken(found, weights):
+    play_history(found, weights)
+
+
+def test_a_request_that_crosses_a_cut_and_a_rejoin_is_withdrawn():
+    world = World()
+    link = world.links[0]
+    link.deliver(to_server=False)
+    link.call("many", 8, 0, 0)  # its handler outlasts the cut, and so keeps the connection open
+    link.call("one", 8, 0, 2)
+    link.deliver(to_server=True)
+    link.deliver(to_server=False)  # the grant
+    world.slots.set_closed(True)
+    world.slots.cut_calls()
+    world.slots.set_closed(False)
+    link.deliver(to_server=True)
+    _, crossed = link.server.running
+    assert not crossed.is_cancelled
+    link.deliver(to_server=False)
+    link.deliver(to_server=True)
+    assert crossed.is_cancelled
 
 
 @pytest.mark.parametrize("size", [1, CHUNK_BYTES + 1])
