@@ -28,6 +28,7 @@ async def pair(*options, **more):
         agent("bob", "--join", address, *options, **more) as (bob, _),
     ):
         await ann.member_event("member_joined", "bob")
+        await bob.event("join_result")  # until then, it knows nobody to tell of a leave
         yield ann, bob
 
 
