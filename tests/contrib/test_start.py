@@ -13,8 +13,8 @@ from trio_gossip.contrib import _member
 socketio = pytest.importorskip("socketio")
 pytest.importorskip("channels")
 
-from trio_gossip.contrib.channels import GossipChannelLayer  # noqa: E402
-from trio_gossip.contrib.socketio import AsyncGossipManager, GossipManager  # noqa: E402
+from trio_gossip.contrib.channels import GossipChannelLayer  # noqa: E402 - needs the skips above
+from trio_gossip.contrib.socketio import AsyncGossipManager, GossipManager  # noqa: E402 - needs the skips above
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
