@@ -40,6 +40,7 @@ Features for programs
     * ``expiring/``: expiring maps.
     * ``replicas/``: replicas of a program's own state.
     * ``confirm.py``: waits until the peers and the store have this member's writes.
+    * ``syncs.py``: asks peers to sync their stores for it, and responds to such requests.
     * ``store/``: the SQLite file that keeps records while no member runs.
 Shared by the features
     * ``iterator.py``: the base classes of async iterators.

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from trio_gossip._model.members import Member
     from trio_gossip._runtime.host import DriverHost
     from trio_gossip._runtime.readiness import Readiness
+    from trio_gossip.services._quorum.lease import Staffing
 
 logger = get_logger("trio_gossip.quorum")
 
@@ -207,10 +208,10 @@ class Quorum(Feature):
             return f"{NO_QUORUM} yet: it is the referee, and gives other hosts time to reach it"
         return NO_QUORUM
 
-    def has_active_majority(self) -> bool:
-        """Return whether most hosts have a member that is active at this instant."""
+    def staffing(self) -> Staffing:
+        """Return the hosts that have a member that is active at this instant."""
         self._sync_peers()
-        return self._lease.has_active_majority
+        return self._lease.staffing()
 
     @property
     def is_outvoted(self) -> bool:

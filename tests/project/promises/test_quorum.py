@@ -13,10 +13,14 @@ from tests.project.promises.ledger import EACH_KIND, STALE, TOKENS, Ledger, Toke
 from tests.project.promises.recipe import Recipe
 from tests.project.promises.verdicts import find_broken_promise
 from trio_gossip import open_member
+from trio_gossip.testing import GossipNetwork
 
 MEMBER = Recipe.find("operate/partitions.md", "async with open_member(")
 NAMES = ["web-1", "web-2", "web-3"]
 FAULTS = ("partition", "cut", "pause", "crash", "terminate")
+
+MAJORITY_CRASH_SEED = 1799177975370
+"""Both peers crash just after they have got a key, and restart while the writer is cut off."""
 
 
 async def play(network, member, keys):
@@ -41,6 +45,12 @@ async def play(network, member, keys):
 @EACH_KIND
 async def test_with_a_quorum_no_ready_member_lacks_a_confirmed_write(gossip_network, keys):
     await play(gossip_network, MEMBER, keys)
+
+
+@pytest.mark.long
+def test_a_majority_that_crashes_before_its_routine_save_lacks_no_confirmed_write():
+    network = GossipNetwork(MAJORITY_CRASH_SEED)
+    network.run(play, network, MEMBER, TOKENS)
 
 
 @pytest.mark.long

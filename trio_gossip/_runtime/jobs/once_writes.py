@@ -70,13 +70,13 @@ class OnceDelivery:
         async def confirm(seconds: float) -> None:
             nonlocal gaps
             deadline = trio.current_time() + seconds
-            # A confirmation also waits for this member's readiness and store, on which no peer's
-            # copy depends. So it is made in tries, which grow until a slow link can finish one.
+            # A confirmation also waits for this member's readiness and for stores, which no peer
+            # needs to read a key. So it is made in tries, which grow until a slow link allows one.
             try_seconds = _FIRST_TRY_SECONDS
             while (now := trio.current_time()) < deadline:
                 try_ends_at = min(now + try_seconds, deadline)
                 found = await self._find_gaps(try_ends_at - now)
-                gaps = [gap for gap in found if gap.member != config.name]
+                gaps = [gap for gap in found if _keeps_from_reading(gap, config.name)]
                 if all(gap.verdict is Verdict.GIVE_UP for gap in gaps):
                     return
                 await trio.sleep_until(try_ends_at)  # one hopeless gap ends a try early
@@ -89,6 +89,11 @@ class OnceDelivery:
             with trio.CancelScope(shield=True):
                 await confirm(FLUSH_SECONDS)
         return _mark(gaps)
+
+
+def _keeps_from_reading(gap: Gap, own_name: str) -> bool:
+    """Return whether a gap means that a peer may be unable to read the writes."""
+    return gap.member != own_name and gap.reason is not Reason.UNSYNCED
 
 
 def _mark(gaps: list[Gap]) -> Failure:

@@ -2,8 +2,8 @@
 
 ``gaps.py`` lists what can keep a call from returning, and decides from that. ``findings.py`` finds
 the gaps of this member and of expiring keys, and ``_state/receipts.py`` those of state.
-``roster.py`` detects members that the writer has not heard of. ``_runtime/confirm.py`` does the
-waiting.
+With a quorum, ``roster.py`` detects members that the writer has not heard of, and ``copies.py``
+finds the gaps of the peers' stores. ``_runtime/confirm.py`` does the waiting.
 
 Terms:
 

@@ -36,6 +36,7 @@ class Reason(Enum):
     CONTRADICTS = auto()
     REFUSES = auto()
     FULL = auto()
+    UNSYNCED = auto()
     # Of this member.
     NOT_READY = auto()
     NEW_QUORUM = auto()
@@ -61,6 +62,7 @@ _RULES: Final = {
     Reason.CONTRADICTS: _Rule(Verdict.WAIT, "has a wrong record of one of this member's own keys"),
     Reason.REFUSES: _Rule(Verdict.GIVE_UP, "refuses a key: its state is full, or a clock is wrong"),
     Reason.FULL: _Rule(Verdict.GIVE_UP, "has no room for expiring keys"),
+    Reason.UNSYNCED: _Rule(Verdict.WAIT, "has not saved them"),
     Reason.NOT_READY: _Rule(Verdict.WAIT, "is not ready"),
     Reason.NEW_QUORUM: _Rule(Verdict.ASK_AGAIN, "has only just got its quorum"),
     Reason.MINORITY: _Rule(Verdict.WAIT, "lists live members on too few hosts of its quorum"),

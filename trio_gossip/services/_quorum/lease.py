@@ -108,6 +108,24 @@ class Steps:
     lost: Sequence[Member]
 
 
+@attrs.frozen
+class Staffing:
+    """The active members on the listed hosts.
+
+    Attributes:
+        hosts: The peers on each host that has an active member, which may be this one.
+        majority: The number of hosts that make a quorum.
+    """
+
+    hosts: Sequence[Sequence[Member]]
+    majority: int
+
+    @property
+    def has_majority(self) -> bool:
+        """Return whether most hosts have an active member."""
+        return len(self.hosts) >= self.majority
+
+
 @attrs.define
 class _Contact:
     """The pings to one machine.
@@ -378,12 +396,11 @@ class Lease:
             silent |= dict.fromkeys(machine.entries, text)
         return silent
 
-    @property
-    def has_active_majority(self) -> bool:
-        """Return whether most hosts have an active member. A lease can outlast that."""
+    def staffing(self) -> Staffing:
+        """Return the hosts that have an active member. A lease can outlast a majority of them."""
         contacts = self._contacts.items()
-        staffed = sum(1 for machine, contact in contacts if machine.is_own or contact.peers)
-        return staffed > len(contacts) // 2
+        hosts = [contact.peers for machine, contact in contacts if machine.is_own or contact.peers]
+        return Staffing(hosts, majority=len(contacts) // 2 + 1)
 
     def is_new(self, now: float) -> bool:
         """Return whether the hosts have not yet had the length of a lease to respond."""
