@@ -13,6 +13,9 @@ spreads the old name as alive.
 SECOND_RETURN_SEED = 1799117510379
 """A warning names the same key after each of two splits, the second time with a further key."""
 
+RISING_HORIZON_SEED = 1799177147081
+"""An old store brings a member keys and a horizon, while a new member is comparing with it."""
+
 
 @pytest.mark.long
 @pytest.mark.history(24)
@@ -38,5 +41,12 @@ def test_a_wait_for_the_state_turns_from_a_peer_whose_address_another_member_has
 @pytest.mark.long
 def test_a_key_that_is_named_twice_does_not_hide_another():
     history = play(SECOND_RETURN_SEED)
+    assert "a key came back" in history.seen
+    assert not history.broken, "\n".join(history.story)
+
+
+@pytest.mark.long
+def test_a_new_member_does_not_doubt_keys_that_reach_its_peer_during_a_comparison():
+    history = play(RISING_HORIZON_SEED)
     assert "a key came back" in history.seen
     assert not history.broken, "\n".join(history.story)
