@@ -23,10 +23,10 @@ slots that remain free, so that a few hosts cannot occupy all slots. A further s
 silent one or is closed, as for ``INBOUND_MAX``.
 """
 
-RESERVED_PER_MEMBER: Final = 6
+RESERVED_PER_MEMBER: Final = 7
 """Number of slots that are reserved for a host for each member on it: two for calls, and one each
-for topics, messages, expiring maps and receipts. In a cluster whose members all fit into the share
-of one host, these slots are among the shared ones, and a member evicts a silent stream to get one.
+for topics, messages, expiring maps, receipts and syncs. In a cluster whose members all fit into the
+share of one host, these are among the shared slots, and a member evicts a silent stream to get one.
 """
 
 
