@@ -16,6 +16,9 @@ SECOND_RETURN_SEED = 1799117510379
 RISING_HORIZON_SEED = 1799177147081
 """An old store brings a member keys and a horizon, while a new member is comparing with it."""
 
+LOCK_AT_REPAIR_SEED = 1799177147167
+"""Two hosts restart at the end of a split, and one of them stays silent behind its locked store."""
+
 
 @pytest.mark.long
 @pytest.mark.history(24)
@@ -49,4 +52,11 @@ def test_a_key_that_is_named_twice_does_not_hide_another():
 def test_a_new_member_does_not_doubt_keys_that_reach_its_peer_during_a_comparison():
     history = play(RISING_HORIZON_SEED)
     assert "a key came back" in history.seen
+    assert not history.broken, "\n".join(history.story)
+
+
+@pytest.mark.long
+def test_a_new_member_is_told_of_a_host_that_stays_silent_after_a_split():
+    history = play(LOCK_AT_REPAIR_SEED)
+    assert any("shop-8 warns: jobs resume" in line for line in history.story)
     assert not history.broken, "\n".join(history.story)
