@@ -13,6 +13,7 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
+from tests.cli.control.control_helpers import wait_until
 from tests.cli.processes import agent, running
 from tests.tiers import last_in_ci
 from trio_gossip.cli.terminal import DEBOUNCE_SECONDS
@@ -236,6 +237,8 @@ async def test_an_agent_runs_with_closed_standard_streams(closed, tmp_path):
         join = ["--join", address, "--on-event", hook]
         async with running(*options, *join, stdin=None, preexec_fn=close) as bob:
             await ann.member_event("member_joined", "bob")
+            # Until it has its seed's reply, it knows nobody to tell of a leave.
+            await wait_until(lambda: seen.exists() and '"ann"' in seen.read_text())
             bob.process.send_signal(signal.SIGTERM)
             await ann.member_event("member_left", "bob")
             assert await bob.end() == 0
