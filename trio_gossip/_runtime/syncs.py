@@ -108,8 +108,11 @@ class Syncs:
 
                 request = _SYNC
                 with trio.move_on_after(config.stream_timeout / 2):  # before the peer closes it
-                    while not copy.is_due:
-                        await self._tasks[copy].park()
+                    await self._wait_until_due(copy)
+
+    async def _wait_until_due(self, copy: Copy) -> None:
+        while not copy.is_due:
+            await self._tasks[copy].park()
 
 
 async def serve_syncs(
@@ -126,4 +129,4 @@ async def serve_syncs(
                 is_synced = store is None or await store.save_patiently()
                 await stream.send_all(_SYNCED if is_synced else _FAILED)
             with trio.fail_after(seconds):
-                request = await stream.receive_some(1)
+                request = bytes(await stream.receive_some(1))
