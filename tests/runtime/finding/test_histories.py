@@ -43,3 +43,9 @@ def test_a_reloaded_worker_on_a_crashed_strangers_port_may_report_the_survivors_
 @pytest.mark.long
 def test_a_reloaded_worker_that_corrects_its_address_does_not_isolate_its_only_peer():
     play(1799117696650)
+
+
+@pytest.mark.long
+def test_a_suspicion_that_arrives_with_a_repair_may_outvote_a_worker_for_a_moment():
+    history = play(1799183116284)
+    assert history.excuses.counts[Excuse.RELAYED_SUSPICION] == 1
