@@ -8,7 +8,7 @@ import trio
 from tests.runtime.finding import boots, histories
 from tests.runtime.jobs import rough
 from tests.runtime.jobs.ledger import JobLedger, Kind, let_clocks_drift
-from tests.runtime.jobs.verdicts import PATIENCE, Verdict
+from tests.runtime.jobs.verdicts import PATIENCE, Gap, Verdict
 from trio_gossip.services._jobs import repeats
 from trio_gossip.services._jobs.hosts import OUTVOTED_PATIENCES
 from trio_gossip.services._jobs.repeats import Repeat, RunWatch
@@ -54,6 +54,17 @@ def test_a_short_partition_repeats_only_a_once_only_run_that_it_has_hidden(gossi
     for first, second in verdict.repeats:
         assert first.key == "early"
         assert first.ended <= second.began
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("pinned_seed", [1799183505957, 1799183505958])
+def test_a_repeat_that_a_crash_outvotes_is_announced_but_leaves_no_proof(pinned_seed):
+    """The second runner's side wins the tie, and loses it when its other member crashes."""
+    ledger = rough.play_fault(pinned_seed, "crash_in_partition")
+    verdict = Verdict(ledger)
+    verdict.check()
+    assert [verdict.gap_of(repeat) for repeat in verdict.repeats] == [Gap.OUTVOTED]
+    assert any("'early' starts although an earlier run" in line.text for line in ledger.lines)
 
 
 @pytest.mark.history(2, quick=0)

@@ -23,6 +23,7 @@ TWO_RUNNERS = re.compile(r"the job '(?P<key>[^']+)' has had two runners")
 FURTHER_JOBS = re.compile(r"further jobs have had two runners")
 CUT_OFF = re.compile(r"(?P<event>.+) before the once-only job '(?P<key>[^']+)' has succeeded")
 HELD_UP = re.compile(r"this member cannot run (?P<keys>'.+'.*?): waiting for")
+OUTVOTED = re.compile(r"this member does not run .+, because silent hosts may be running the jobs")
 
 PATIENCE = Config.lan(name="any").job_patience
 
@@ -41,6 +42,7 @@ class Gap(Enum):
 
     NOT_MET = "the two runners have not met yet"
     RUN_LOST = "one run ended with its process before the sides met, and left no record"
+    OUTVOTED = "a once-only run was stopped without a success, before its side met the other"
     SIDE_BEHIND = "a stop kept one side from the next period, and a record has only the latest"
     NEXT_RUN_LOST = "one side's record has moved on to a period whose run ended with its process"
     NEXT_ANNOUNCED = "the sides met as the next period began, whose announcement replaced this one"
@@ -170,6 +172,8 @@ class Verdict:
             return Gap.NOT_MET
         if self._is_run_lost(repeat):
             return Gap.RUN_LOST
+        if kind is Kind.ONCE and self._is_outvoted(repeat.second):
+            return Gap.OUTVOTED
         if kind is Kind.PERIODIC and self._is_side_behind(repeat):
             return Gap.SIDE_BEHIND
         if kind is Kind.PERIODIC and self._is_next_run_lost(repeat):
@@ -197,6 +201,12 @@ class Verdict:
             stop.member == call.member and call.began <= stop.at <= call.run_ended + NEWS_SECONDS
             for stop in self._ledger.stops
         )
+
+    def _is_outvoted(self, call):
+        """Return whether a call was cancelled as its member began to wait for silent hosts."""
+        own = [line for line in self._ledger.lines if line.member == call.member]
+        began = [line.at for line in own if OUTVOTED.match(line.text)]
+        return not call.has_succeeded and any(abs(at - call.ended) < NEWS_SECONDS for at in began)
 
     def _is_next_run_lost(self, repeat):
         """Return whether the next period was cut off while a late runner was still at this one."""
