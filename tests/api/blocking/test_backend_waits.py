@@ -24,17 +24,16 @@ class InstantCall:
     """A direct call that is answered as soon as it is made, unless its attempt is refused."""
 
     def __init__(self, attempt=None):
-        self.check_attempt = lambda _: None
         self._attempt = attempt
 
-    def start(self, thread):
+    def start(self, thread, check=lambda _: None):
         future = Future()
-        self.submit(thread, future)
+        self.submit(thread, future, check)
         return PendingCall(future, self.request_cancel)
 
-    def submit(self, _thread, future):
+    def submit(self, _thread, future, check=lambda _: None):
         try:
-            self.check_attempt(self._attempt)
+            check(self._attempt)
         except Exception as error:
             future.set_exception(error)
         else:
@@ -46,8 +45,8 @@ class InstantCall:
 
 def test_a_plain_generator_waits_only_when_its_stream_is_full_and_stops_if_that_closes(monkeypatch):
     items = iter([b"1", b"2", b"3"])
-    outlet = Mock(put=lambda item: item == b"1", wait=lambda wake: wake(), is_closed=True)
-    monkeypatch.setattr(backends, "current_outlet", lambda _: outlet)
+    outlet = Mock(put=lambda item, _post: item == b"1", wait=lambda wake: wake(), is_closed=True)
+    monkeypatch.setattr(backends, "current_outlet", lambda: outlet)
     ThreadBackend().send_items(lambda _: (item for item in items), Mock(), Mock())
     assert list(items) == [b"3"]
 

@@ -47,7 +47,7 @@ class Stream:
         if self.can_run and not self.call.is_cancelled:
             assert sum(map(len, self.yielded[len(self.read) + 1 :])) < WINDOW
             self.yielded.append(item)
-            if not self.call.outlet.put(item):
+            if not self.call.outlet.put(item, self.link.posted.append):
                 self.sleep(self.call.outlet)
 
     def finish(self, outcome):
@@ -83,7 +83,7 @@ class Server(Responder):
         else:
             stream = self.link.streams[call.number]
             assert stream.call is None
-            stream.call, call.outlet.post = call, self.link.posted.append
+            stream.call = call
         return lambda: None
 
 

@@ -1,5 +1,7 @@
 """The server end of a connection: slots, memory, cancellation and faulty callers."""
 
+import operator
+
 import pytest
 
 from tests.services.rpc.ends import NESTED, PAYLOAD_MAX, Handlers, Server, feed, outcomes, sent
@@ -159,7 +161,7 @@ def test_a_stream_may_wait_for_a_handler_that_is_not_registered_yet(server):
 def test_an_item_counts_as_written_once_the_writer_has_taken_it(server):
     feed(server, Ask(STREAM_BIT, "items", b""))
     outlet = server.started[STREAM_BIT].outlet
-    outlet.put(b"item")
+    outlet.put(b"item", operator.call)
     outlet.flush()
     assert not outlet.is_written
     assert sent(server) == [Answer(STREAM_BIT, Outcome.ITEMS, b"\0\0\0\4item")]

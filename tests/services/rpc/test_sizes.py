@@ -1,5 +1,7 @@
 """Requests, responses and items between both ends of a connection, at the sizes of their chunks."""
 
+import operator
+
 import pytest
 
 from tests.services.rpc.ends import Client
@@ -74,7 +76,7 @@ def test_an_item_arrives_whole_without_waiting_for_the_next():
     for size in (0, 1, *(each - _LENGTH.size for each in boundaries), PAYLOAD_MAX):
         client, server, inlet = open_stream()
         item = patterned(size)
-        server.call.outlet.put(item)
+        server.call.outlet.put(item, operator.call)
         items = []
         for _ in range(size // CHUNK_BYTES + 1):
             exchange(client, server)
@@ -85,11 +87,11 @@ def test_an_item_arrives_whole_without_waiting_for_the_next():
 def test_a_handler_waits_once_it_has_filled_the_window():
     for size in around(STREAM_WINDOW_BYTES):
         _, server, _ = open_stream()
-        may_go_on = server.call.outlet.put(bytes(size - _LENGTH.size))
+        may_go_on = server.call.outlet.put(bytes(size - _LENGTH.size), operator.call)
         assert may_go_on == (size < STREAM_WINDOW_BYTES)
 
 
 def test_an_item_one_byte_over_the_limit_is_refused():
     _, server, _ = open_stream()
     with pytest.raises(ValueError, match="over the limit"):
-        server.call.outlet.put(bytes(PAYLOAD_MAX + 1))
+        server.call.outlet.put(bytes(PAYLOAD_MAX + 1), operator.call)

@@ -52,7 +52,7 @@ def widened_stream():
 def test_a_wide_window_does_not_pile_up_behind_a_blocked_connection():
     link, stream = widened_stream()
     total = 0
-    while stream.call.outlet.put(bytes(1000)):
+    while stream.call.outlet.put(bytes(1000), stream.link.posted.append):
         link.run_posted()
         total += 1000
     assert total <= 2 * WINDOW
@@ -61,7 +61,7 @@ def test_a_wide_window_does_not_pile_up_behind_a_blocked_connection():
 
 def test_a_reader_takes_a_wide_window_in_batches_even_after_the_end():
     link, stream = widened_stream()
-    stream.call.outlet.put(bytes(3 * WINDOW))
+    stream.call.outlet.put(bytes(3 * WINDOW), stream.link.posted.append)
     stream.finish(Outcome.ANSWERED)
     link.settle(read=False)
     assert list(iter(stream.inlet.take, None)) == [[], [], [], [bytes(3 * WINDOW)]]

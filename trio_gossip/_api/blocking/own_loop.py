@@ -108,9 +108,9 @@ class _ViewBackend(ThreadBackend):
         if not self._is_in_loop():
             return super().wait_direct(name, call, thread)
         self._warn_once(name)
-        call.check_attempt = partial(_check_attempt, thread._driver)
+        check = partial(_check_attempt, thread._driver)
         try:
-            return super().wait_direct(name, call, thread)
+            return super().wait(name, partial(call.start, thread, check))
         except _NeedsLoopError:
             method = name.removeprefix("Cluster.")
             raise _freeze_error(method, f"await cluster.{method}(...)") from None

@@ -14,13 +14,7 @@ from trio_gossip._process.django_caches import call_with_own_caches
 from trio_gossip._process.django_connections import releasing_connections
 from trio_gossip._process.worker_threads import LinkToRun
 from trio_gossip._runtime.rpc.foreign import ForeignCall, ForeignFunction, as_exception
-from trio_gossip._runtime.rpc.handler_context import (
-    RUNNING,
-    Variables,
-    check_before_start,
-    keep_slot,
-    set_variables,
-)
+from trio_gossip._runtime.rpc.handler_context import RUNNING, Variables, keep_slot, set_variables
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -52,9 +46,15 @@ class ThreadFunction(ForeignFunction):
         """Return True. A thread that cannot be started is the error of that one call."""
         return True
 
-    def start(self, context: Context, on_end: Callable[[], None], *args: Any) -> ForeignCall:
+    def start(
+        self,
+        context: Context,
+        on_end: Callable[[], None],
+        *args: Any,
+        check: Callable[[], None] | None = None,
+    ) -> ForeignCall:
         """Hand the call to a worker thread."""
-        call = _ThreadCall(self, context, on_end, args)
+        call = _ThreadCall(self, context, on_end, args, check)
         self.queue.submit(call)
         return call
 
@@ -84,10 +84,12 @@ class _ThreadCall(ForeignCall):
         context: Context,
         on_end: Callable[[], None],
         args: tuple[Any, ...],
+        check: Callable[[], None] | None,
     ) -> None:
         self._owner = owner
         self._context = context
         self._args = args
+        self._check = check
         self._state = _State.RUNNING
         self._on_end = on_end
         self._release_slot: Callable[[], None]  # set when the call is abandoned
@@ -160,7 +162,8 @@ class _ThreadCall(ForeignCall):
         self._link.detach()
 
     def _call_function(self) -> Any:
-        check_before_start()
+        if self._check is not None:
+            self._check()
         function = self._owner.function
         set_variables(self._owner.variables)
         with releasing_connections():

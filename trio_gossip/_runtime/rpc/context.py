@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._util.quoting import quoted
@@ -11,8 +12,6 @@ from trio_gossip.codec import DecodeError
 from trio_gossip.codec._native import fields
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from trio_gossip._model.errors import PeerUnreachableError
     from trio_gossip.services._rpc.items import Inlet
 
@@ -33,7 +32,9 @@ class Attempt(NamedTuple):
     waits_for_slot: bool
 
 
-CHECK_ATTEMPT: Final[ContextVar[Callable[[Attempt], None] | None]] = ContextVar(
+CheckAttempt: TypeAlias = Callable[[Attempt], None]
+
+CHECK_ATTEMPT: Final[ContextVar[CheckAttempt | None]] = ContextVar(
     "check of each attempt", default=None
 )
 """If set, it sees each attempt of this task's call, and may fail that attempt by raising."""

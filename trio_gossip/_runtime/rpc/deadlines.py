@@ -17,26 +17,32 @@ if TYPE_CHECKING:
 class Deadline:
     """The time at which a call ends, with all its attempts.
 
+    Args:
+        name: The name of the call.
+        seconds: Its timeout.
+        explain: Returns a likely cause of the timeout, or an empty string, in place of ``cause``.
+
     Attributes:
         is_counted: Whether the timeout has been counted. A call may wait at several members.
         unresponsive: The member that owed a response when the deadline passed.
-        explain: If set, returns a likely cause of the timeout for its message, or an empty string.
+        cause: A likely cause of the timeout for its message, or an empty string.
     """
 
-    def __init__(self, name: str, seconds: float) -> None:
+    def __init__(self, name: str, seconds: float, explain: Callable[[], str] | None = None) -> None:
         self._name = name
+        self._explain = explain
         self.seconds = seconds
         self.at = trio.current_time() + seconds
         self.is_counted = False
         self.unresponsive: str | None = None
-        self.explain: Callable[[], str] | None = None
+        self.cause = ""
 
     def error(self) -> CallTimeoutError:
         """Return the error for the caller."""
         text = f"the call {self._name!r} did not end within {self.seconds:g} s"
         if self.unresponsive is not None:  # a routed call does not otherwise show whose log to read
             text = f"{self.unresponsive}: {text}"
-        cause = "" if self.explain is None else self.explain()
+        cause = self.cause if self._explain is None else self._explain()
         return CallTimeoutError(f"{text}: {cause}" if cause else text)
 
     async def limit(self, call: Awaitable[bytes]) -> bytes:

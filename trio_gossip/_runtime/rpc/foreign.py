@@ -52,8 +52,17 @@ class ForeignFunction:  # no ABC, because each call tests for this class, and th
         """Return whether the function can still run, which it cannot in a closed event loop."""
 
     @abstractmethod
-    def start(self, context: Context, on_end: Callable[[], None], *args: Any) -> ForeignCall:
-        """Start a call in a context. ``on_end`` is called later, once, in this thread."""
+    def start(
+        self,
+        context: Context,
+        on_end: Callable[[], None],
+        *args: Any,
+        check: Callable[[], None] | None = None,
+    ) -> ForeignCall:
+        """Start a call in a context. ``on_end`` is called later, once, in this thread.
+
+        ``check`` runs in a handler's thread just before the handler, and may raise in its place.
+        """
 
     async def __call__(self, *args: Any) -> Any:
         """Run a call to its end, and cancel it when the caller is cancelled.

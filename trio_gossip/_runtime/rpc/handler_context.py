@@ -63,17 +63,6 @@ def enter_call(call: ServedCall) -> None:
     NESTING.set(depth + 1 if depth < DEPTH_MAX else DEPTH_MAX)  # `min` is slower
 
 
-def check_before_start() -> None:
-    """Raise if the current call has become too late while it waited for its loop or thread."""
-    call = _CALL.get()
-    if call is None or call.before_start is None:
-        return
-    check = call.before_start
-    # Whatever the handler starts inherits this context, and must not send the running call back.
-    call.before_start = None
-    check(call)
-
-
 def current_caller() -> str:
     """Return the name of the member whose call the current handler serves.
 

@@ -14,7 +14,7 @@ from trio_gossip._runtime.rpc.handler_context import current_call
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable
 
-    from trio_gossip.services._rpc.items import Inlet, Outlet, ToMember
+    from trio_gossip.services._rpc.items import Inlet, Outlet
 
 _BURST_SECONDS: Final = 0.001
 """Seconds for which a generator that never waits may run before other tasks get their turn."""
@@ -25,24 +25,24 @@ connection is taken to be blocked, and the generator continues while its window 
 """
 
 
-def current_outlet(post: ToMember) -> Outlet:
-    """Return the outlet of the current streaming handler, which reaches its member by ``post``."""
+def current_outlet() -> Outlet:
+    """Return the outlet of the current streaming handler."""
     call = current_call()
     assert call is not None
     assert call.outlet is not None
-    call.outlet.post = post
     return call.outlet
 
 
 async def send_items(items: AsyncGenerator[bytes, None]) -> None:
     """Send the items of the current handler under trio, and close its generator in this task."""
-    outlet = current_outlet(trio.lowlevel.current_trio_token().run_sync_soon)
+    outlet = current_outlet()
+    post = trio.lowlevel.current_trio_token().run_sync_soon
     # The first item counts as slow, since nothing is known yet about the generator's pace.
     burst_began = -math.inf
     item_began = -math.inf
     try:
         async for item in items:
-            has_room = outlet.put(item)
+            has_room = outlet.put(item, post)
             now = trio.current_time()
             if has_room and now < burst_began + _BURST_SECONDS:
                 item_began = now

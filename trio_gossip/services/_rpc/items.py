@@ -13,7 +13,6 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from operator import call
 from struct import Struct
 from typing import TYPE_CHECKING, Final, TypeAlias
 
@@ -34,8 +33,7 @@ ToMember: TypeAlias = Callable[[Callable[[], object]], object]
 class _End(ABC):
     """An end of a stream, at which one task or thread may wait."""
 
-    def __init__(self, post: ToMember, item_max: int) -> None:
-        self.post = post
+    def __init__(self, item_max: int) -> None:
         self.is_closed = False
         self._item_max = item_max
         self._parts: deque[bytes] = deque()
@@ -89,7 +87,7 @@ class Outlet(_End):
         due: deque[Outlet],
         flush: Callable[[], None],
     ) -> None:
-        super().__init__(call, item_max)  # `post` calls directly, until the handler replaces it
+        super().__init__(item_max)
         self.number = number
         self._channel = channel
         self._due = due
@@ -120,11 +118,11 @@ class Outlet(_End):
         """Return whether ``data_to_send`` has left bytes that fit the window."""
         return bool(self._unsent) and self._sent < self._limit
 
-    def put(self, item: object) -> bool:
+    def put(self, item: object, post: ToMember) -> bool:
         """Queue an item. Return False if the handler has to ``wait``, even after its last item.
 
         That last wait ensures that all items fit the window when the handler ends, so that they can
-        be sent before its outcome.
+        be sent before its outcome. ``post`` leads from the handler's thread to the member's.
         """
         if not isinstance(item, bytes):
             raise TypeError(f"an item must be bytes, not {type(item).__name__}")
@@ -137,7 +135,7 @@ class Outlet(_End):
         if not self._is_due:  # a burst of items crosses to the member's thread only once
             self._is_due = True
             self._due.append(self)
-            self.post(self._flush)
+            post(self._flush)
         return self.is_ready()
 
     def flush(self) -> None:
@@ -187,7 +185,8 @@ class Inlet(_End):
     """
 
     def __init__(self, post: ToMember, item_max: int, budget: WindowBudget | None = None) -> None:
-        super().__init__(post, item_max)
+        super().__init__(item_max)
+        self._post = post
         self.window = Window(budget)
         self.received = 0
         self._read = 0
@@ -227,7 +226,7 @@ class Inlet(_End):
     def release(self) -> None:
         """Give up a wide window, since the reader takes no more."""
         if self._reported:  # only a report widens it, so a short stream need not cross threads
-            self.post(self.window.release)
+            self._post(self.window.release)
 
     def discard(self) -> None:
         """Drop the unread bytes and the error. No ``take`` may overlap or follow this."""
@@ -247,7 +246,7 @@ class Inlet(_End):
         if self._read - self._reported >= STREAM_WINDOW_BYTES // 2:
             self._reported = self._read
             missing = 0 if items else self._missing()
-            self.post(partial(self._on_taken, self._read, missing, self._has_delivered))
+            self._post(partial(self._on_taken, self._read, missing, self._has_delivered))
             self._has_delivered = False
         if items:
             self._has_delivered = True
