@@ -11,7 +11,7 @@ import trio
 
 from trio_gossip._process.poller import Poller
 from trio_gossip._runtime.loop_lag import Lag, current_meter
-from trio_gossip._runtime.pump import PROTOCOL_ERROR, READ_BYTES, Pump
+from trio_gossip._runtime.pump import READ_BYTES, Pump
 from trio_gossip.codec import DecodeError
 from trio_gossip.transport import send_nowait
 from trio_gossip_transports import Keyring
@@ -185,7 +185,7 @@ async def pumping(reasons):
     channel = Recorder()
 
     async def pump():
-        reasons.append(await Pump(channel, unsent_max=1, read_bytes=6).run(ours, b"", 10))
+        reasons.append((await Pump(channel, unsent_max=1, read_bytes=6).run(ours, b"", 10)).text)
 
     with theirs:
         async with ours, trio.open_nursery() as nursery:
@@ -201,7 +201,7 @@ async def pumping(reasons):
     [
         ("close", "the peer closed the connection"),
         ("reset", "connection reset"),
-        ("bad", f"{PROTOCOL_ERROR} (shape)"),
+        ("bad", "the peer violated the protocol (shape)"),
     ],
 )
 def test_a_pump_reports_a_close_or_error_that_the_poller_detects(end, reason):
@@ -247,7 +247,7 @@ def test_encrypted_records_are_read_in_chunks_and_a_forgery_ends_the_stream(is_f
         )
 
         async def pump():
-            reasons.append(await Pump(channel).run(ours, b"", 10))
+            reasons.append((await Pump(channel).run(ours, b"", 10)).text)
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(pump)

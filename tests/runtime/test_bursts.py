@@ -72,7 +72,7 @@ async def pumping(nursery, stream, reasons):
     channel = Records()
 
     async def run():
-        reasons.append(await Pump(channel).run(stream, b"", PATIENCE))
+        reasons.append((await Pump(channel).run(stream, b"", PATIENCE)).text)
 
     nursery.start_soon(run)
     await wait_all_tasks_blocked()

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from contextvars import copy_context
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
@@ -57,8 +57,23 @@ STREAM_ERRORS: Final = (
 )
 """The errors of a stream that cannot be opened, or breaks."""
 
-PROTOCOL_ERROR: Final = "the peer violated the protocol"
-"""The reason for closing a connection on which the peer broke the protocol."""
+
+class Ending(NamedTuple):
+    """The reason why a dial has failed or a connection has ended. The text is only for people."""
+
+    failure: DialFailure
+    text: str
+    is_protocol_error: bool = False
+
+    @classmethod
+    def of(cls, failure: DialFailure) -> Ending:
+        """Return the ending for a failure without further details."""
+        return cls(failure, describe_dial_failure(failure))
+
+    @classmethod
+    def from_error(cls, error: BaseException) -> Ending:
+        """Return the ending for one of the :data:`STREAM_ERRORS`."""
+        return cls(classify_dial_error(error), describe_error(error))
 
 
 class Pump:
@@ -145,7 +160,7 @@ class Pump:
         host: DriverHost,
         member: Member,
         service: int,
-        on_end: Callable[[str], None],
+        on_end: Callable[[Ending], None],
         *,
         renew: Callable[[], object],
         reads: Callable[[], int] | None = None,
@@ -174,14 +189,14 @@ class Pump:
                 with host.silences.watch(member, renew, reads or partial(self._progress, stream)):
                     on_end(await self.run(stream, opening, host.config.floor_stalled))
         except STREAM_ERRORS as error:
-            on_end(describe_error(error))
+            on_end(Ending.from_error(error))
 
     def _progress(self, stream: trio.abc.Stream) -> int:
         """Return a number that grows while data arrives."""
         # A read returns only whole encrypted records, each of which takes seconds on a slow line.
         return self.reads + count_arrivals(stream)
 
-    async def run(self, stream: trio.abc.Stream, opening: bytes, patience: float) -> str:
+    async def run(self, stream: trio.abc.Stream, opening: bytes, patience: float) -> Ending:
         """Run until the stream ends, and return the reason. The stream is not closed.
 
         Args:
@@ -198,12 +213,13 @@ class Pump:
         else:
             self._send = self._bursts.send_burst_nowait
         self._receive = getattr(stream, "receive_nowait", partial(receive_nowait, stream))
-        reason = "the peer stopped reading"  # stands if the writer cancels the reader
+        # This stands if the writer cancels the reader.
+        ending = Ending(DialFailure.TIMED_OUT, "the peer stopped reading")
         async with ProtectedNursery() as self._nursery:
             self._nursery.start_soon(self._write, stream, opening, patience)
-            reason = await self._read(stream)
+            ending = await self._read(stream)
             self._nursery.cancel_scope.cancel()
-        return reason
+        return ending
 
     async def _write(self, stream: trio.abc.Stream, opening: bytes, seconds: float) -> None:
         """Send the opening bytes, and then the channel's batches, until the stream fails."""
@@ -262,7 +278,7 @@ class Pump:
             elif channel.backlog or start + BURST_BYTES < len(data):
                 await trio.lowlevel.checkpoint()  # other tasks get their turn between two bursts
 
-    async def _read(self, stream: trio.abc.Stream) -> str:
+    async def _read(self, stream: trio.abc.Stream) -> Ending:
         """Read until the stream ends or fails, and return the reason."""
         try:
             with self._reading:
@@ -270,12 +286,13 @@ class Pump:
             if self._read_error is not None:
                 raise self._read_error
         except STREAM_ERRORS as error:
-            return describe_error(error)
+            return Ending.from_error(error)
         except DecodeError as error:
-            return f"{PROTOCOL_ERROR} ({error.reason})"
+            text = f"the peer violated the protocol ({error.reason})"
+            return Ending(DialFailure.OTHER, text, is_protocol_error=True)
         finally:
             self._read_error = None
-        return describe_dial_failure(DialFailure.ENDED)
+        return Ending.of(DialFailure.ENDED)
 
     async def _read_until_end(self, stream: trio.abc.Stream) -> None:
         """Pass the stream's bytes to the channel.
