@@ -64,15 +64,16 @@ async def test_a_script_is_told_nothing(path):
     assert (done.exit_code, done.stdout, done.stderr) == (0, "", "")
 
 
-async def test_a_member_that_reports_no_name_is_not_taken_for_an_unnamed_cluster(path, terminal):
+async def test_the_notice_escapes_the_name_of_a_member(path, terminal):
+    info = {"cluster": "", "member": {"name": "\x1b[2J"}}
+
     async def respond(request, _):
-        return rows_of({"member": {"name": "\x1b[2J"}}) if request == "info" else [(True,)]
+        return rows_of(info) if request == "info" else [(True,)]
 
     async with serving(path, respond):
         done = await command("broadcast", "a", "--control", path)
     assert done.exit_code == 0
-    assert done.stderr.startswith("unknown cluster")
-    assert r"through \x1b[2J" in done.stderr
+    assert done.stderr.startswith(r"unnamed cluster, through \x1b[2J")
 
 
 def test_a_missing_member_is_one_error_on_a_terminal_too(path, terminal):

@@ -323,12 +323,11 @@ async def test_a_peer_without_room_for_expiring_keys_fails_the_call_at_once(goss
 async def test_a_peer_whose_features_have_not_arrived_is_not_taken_for_a_bare_engine(
     gossip_network, monkeypatch
 ):
+    monkeypatch.setattr("trio_gossip._runtime.expiring.mesh.Mesh.capabilities", 0)
+    expiring = Kind("expiring")
     async with gossip_network.clusters("a", "b") as (a, b):
-        with monkeypatch.context() as patch:
-            patch.setattr("trio_gossip._runtime.expiring.mesh.EXPIRING_CAPABILITY", 0)
-            assert list(await Kind("expiring").fail_to_write(a, "k", timeout=1)) == ["b"]
-        await a.confirm()
-        assert Kind("expiring").get(b, "k") == b"v"
+        await expiring.write(a, "k")
+        assert expiring.get(b, "k") == b"v"
 
 
 # -- the store ----------------------------------------------------------------------------

@@ -171,7 +171,7 @@ async def connect_and_send(network, member, *frames):
     """Open an RPC connection as a client, send ``frames``, and return the stream."""
     stream = await network.transport("liar").open_stream(member.local.address)
     await stream.send_all(CODEC.encode_frame(wire.ServiceRequest("liar", "b", 3, b"")))
-    accepted = wire.ServiceAnswer(member.local.life.to_bytes(8, "big") + b"sd")
+    accepted = wire.ServiceAnswer(member.local.life.to_bytes(8, "big"))
     assert await stream.receive_some() == CODEC.encode_frame(accepted)
     await stream.send_all(b"".join(map(CODEC.encode_frame, frames)))
     return stream

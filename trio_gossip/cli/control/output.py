@@ -92,9 +92,8 @@ def announce_cluster(control: str, as_json: bool) -> None:
         tree = tree_from(iter_rows(control, "info"))
         name = tree.get("cluster")
         member = part_of(tree, "member")
-        nameless = {"": "unnamed cluster", None: "unknown cluster (the member is too old to tell)"}
         through = f"{member.get('name')} at {member.get('address')} (process {tree.get('pid')})"
-        cluster = nameless.get(name, f"cluster {name!r}")
+        cluster = f"cluster {name!r}" if name else "unnamed cluster"
         click.echo(visible(f"{cluster}, through {through}"), err=True)
 
 
