@@ -10,7 +10,7 @@ from trio_gossip import Gap
 from trio_gossip.codec import NativeCodec
 from trio_gossip.codec.messages import ServiceAnswer
 from trio_gossip.services._topics.publisher import Publisher
-from trio_gossip.services._topics.subscriber import Subscriber
+from trio_gossip.services._topics.subscriber import FeedChannel, Subscriber
 
 
 @pytest.mark.long
@@ -65,7 +65,8 @@ def test_a_publisher_that_returns_after_a_replacement_causes_no_duplicates(is_un
     for publisher, payload in ((first, b"before"), (substitute, b"meanwhile"), (first, b"after")):
         publisher.publish([("t", payload)])
         feed = subscriber.feeds.get("a") or subscriber.follow("a")
-        channel = subscriber.connect(feed)
+        channel = FeedChannel(subscriber, feed)
+        feed.connect(channel)
         reader, hello = publisher.accept("b", 1)
         channel.receive_data(NativeCodec().encode_frame(ServiceAnswer(hello)))
         reader.receive_data(channel.data_to_send())

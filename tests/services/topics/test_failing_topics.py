@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from trio_gossip.services._topics.outages import TopicOutages
-from trio_gossip.services._topics.subscriber import Subscriber
+from trio_gossip.services._topics.subscriber import FeedChannel, Subscriber
 
 
 @pytest.fixture
@@ -52,13 +52,14 @@ def test_a_live_publisher_is_unreachable_from_half_a_minute_until_it_is_read(sub
     feed = subscriber.follow("b")
     for time in (0, 10, 20):
         subscriber.clock.return_value = time
-        subscriber.connect(feed)
+        feed.connect(FeedChannel(subscriber, feed))
         subscriber.unreachable(feed)
     assert outages.failing({"b"}, 29) == []
     assert outages.failing({"b"}, 30) == [("news", "unreachable", "b")]
     assert outages.failing(set(), 30) == []
 
-    subscriber.connect(feed).has_progressed = True
+    feed.connect(FeedChannel(subscriber, feed))
+    feed.channel.has_progressed = True
     assert outages.failing({"b"}, 31) == []
-    subscriber.connect(feed)
+    feed.connect(FeedChannel(subscriber, feed))
     assert outages.failing({"b"}, 32) == []
