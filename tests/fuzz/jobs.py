@@ -24,9 +24,8 @@ SPECS = (
 
 def _cluster():
     """Return three boards that have agreed on the runners of all jobs."""
-    world = Boards("me", "a", "b")
+    world = Boards("me", "a", "b", outvoted_limit=300.0)
     for board in world.boards.values():
-        board.count_hosts(300.0, lambda _: False)
         for spec in SPECS[:-1]:
             board.offer(spec, world.now)
     for name, view in world.views.items():

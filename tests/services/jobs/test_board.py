@@ -1,6 +1,7 @@
 """The job board in isolation, with lost, duplicated, reordered and truncated messages."""
 
 import random
+from unittest.mock import Mock
 
 import attrs
 import pytest
@@ -12,6 +13,7 @@ from trio_gossip._model.members import MemberState
 from trio_gossip._model.tags import pack_tags
 from trio_gossip.services._jobs import board as board_module
 from trio_gossip.services._jobs.job import JobSpec
+from trio_gossip.services._jobs.listener import BoardListener
 from trio_gossip.services._jobs.record import JobRecord, RunOutcome
 from trio_gossip.services._jobs.schedule import Every
 from trio_gossip.services._jobs.wire import OFFERS, PRESENT, Row
@@ -206,11 +208,12 @@ def test_the_number_of_jobs_is_bounded(monkeypatch):
 
 def test_a_new_job_displaces_the_oldest_that_has_returned(monkeypatch):
     monkeypatch.setattr(board_module, "ROWS_MAX", 2)
-    board, displaced = Boards("a").boards["a"], []
-    board.on_displaced = displaced.append
+    listener = Mock(BoardListener)
+    board = Boards("a", listener=listener).boards["a"]
     for key in "xyz":
         board.withdraw(board.offer(JobSpec(key), START), is_done=True)
         board.decide(START)
+    displaced = [call.args[0] for call in listener.job_displaced.call_args_list]
     assert [job.spec.key for job in (*displaced, *board.jobs.values())] == [*"xyz"]
 
 

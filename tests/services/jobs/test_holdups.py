@@ -21,7 +21,6 @@ class Watched:
         self.board = boards.boards[name]
         self.reports = []
         self.holdups = Holdups(self.board, PATIENCE, lambda *report: self.reports.append(report))
-        self.board.on_decided = self.holdups.check
 
     def wait(self, seconds, silent=None):
         """Let the board decide every second, while at most one peer owes it a response."""
@@ -30,6 +29,7 @@ class Watched:
         for _ in range(seconds):
             self.boards.now += 1
             self.board.decide(self.boards.now)
+            self.holdups.check(self.boards.now)
 
 
 def claimant():

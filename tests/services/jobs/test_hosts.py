@@ -36,8 +36,14 @@ class Counter:
     def __init__(self, name, others, *, limit=LIMIT, age=STABLE):
         self.now = 0.0
         self.responding = set()
-        self.board = Board(name, LEASE, lambda: 1, lambda _: None)
-        self.board.count_hosts(limit, self.responding.__contains__)
+        self.board = Board(
+            name,
+            LEASE,
+            lambda: 1,
+            lambda _: None,
+            outvoted_limit=limit,
+            host_responds=self.responding.__contains__,
+        )
         self.hosts, self.tables = self.board.hosts, self.board.tables
         self.members = {}
         self.join(name, *others)
@@ -250,9 +256,8 @@ def test_all_peers_are_asked_whenever_the_number_of_hosts_in_doubt_has_doubled()
     asked_after = ""
     for name in "bcdefghi":
         counter.suspect(name)
-        if counter.board.stalls.polled:
+        if counter.board.stalls.take_polled():
             asked_after += name
-        counter.board.stalls.polled = {}
     assert asked_after == "cei"
 
 

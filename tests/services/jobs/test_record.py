@@ -1,6 +1,7 @@
 """Job records: merging, encoding, their limit, and their way from member to member."""
 
 from functools import reduce
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given, settings
@@ -136,8 +137,13 @@ def test_a_malformed_record_is_rejected(data):
 
 def test_only_the_oldest_records_of_one_kind_that_nobody_offers_are_dropped(monkeypatch):
     monkeypatch.setattr(archive, "SPARE_RECORDS_MAX", 2)
-    records, dropped = Archive(lambda name: name == b"offered"), []
-    records.on_drop.append(lambda name, _: dropped.append(name))
+    dropped = []
+    records = Archive(
+        b"offered".__eq__,
+        arrived=Mock(),
+        changed=Mock(),
+        dropped=lambda name, _: dropped.append(name),
+    )
     records.merge(b"offered", JobRecord(1, is_done=True))
     records.merge(b"periodic", JobRecord(1, mark=Mark(1, 1)))
     for token in (3, 2, 4, 2):

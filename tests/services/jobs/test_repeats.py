@@ -6,6 +6,7 @@ import pytest
 
 from tests.services.jobs.duties import Caller
 from trio_gossip.services._jobs.job import Job, JobSpec
+from trio_gossip.services._jobs.listener import BoardListener
 from trio_gossip.services._jobs.once import OnceDuty
 from trio_gossip.services._jobs.record import (
     NO_RECORD,
@@ -161,11 +162,26 @@ def test_what_was_known_before_a_run_proves_nothing(spec, known):
     assert not watch.check_record(known._replace(token=30))
 
 
-class Reporting(Caller):
+class Reporting(Caller, BoardListener):
+    """A runner that applies the rules to what its board learns."""
+
     def __init__(self, kind, spec):
-        super().__init__(kind, spec)
         self.reports = []
-        self.repeats = Repeats(self.board, lambda _name, repeat, _: self.reports.append(repeat))
+        super().__init__(kind, spec)
+
+    def add(self, name):
+        if name == "a":
+            super().add(name, listener=self)
+            report = self.reports.append
+            self.repeats = Repeats(self.boards[name], lambda _name, repeat, _: report(repeat))
+        else:
+            super().add(name)
+
+    def copy_arrived(self, name, held, copy):
+        self.repeats.check_copy(name, held, copy)
+
+    def record_changed(self, name, record):
+        self.repeats.check_record(name, record)
 
     def begin(self, *, has_started=True):
         self.run(self.wall)

@@ -20,10 +20,25 @@ if TYPE_CHECKING:
 JOBS: Final = "jobs"
 
 
+class JobRecords:
+    """The part of the store that keeps a member's job records."""
+
+    def __init__(self, keeper: Keeper) -> None:
+        self._backlog = keeper.backlog
+        self.save = keeper.save
+
+    def keep(self, name: bytes, record: JobRecord) -> None:
+        """Queue a changed record."""
+        self._backlog.put(JOBS, name.hex(), encode_record(record))
+
+    def drop(self, name: bytes, record: JobRecord) -> None:
+        """Queue the removal of a dropped record."""
+        self._backlog.remove(JOBS, name.hex(), encode_record(record))
+
+
 def add_job_records(host: DriverHost, jobs: Runners, keeper: Keeper) -> None:
     """Keep a member's job records in its store."""
     records = jobs.board.records
-    backlog = keeper.backlog
 
     def load(rows: list[Row], is_running: bool) -> None:
         for key, row in rows:
@@ -34,8 +49,7 @@ def add_job_records(host: DriverHost, jobs: Runners, keeper: Keeper) -> None:
                 continue
             adds_something = merge(records[name], record) != records[name]
             if adds_something:
-                jobs.board.tables.publish(name, record)
-                jobs.service.is_used = True
+                jobs.service.restore(name, record)
         if is_running and jobs.service.is_used:
             jobs.wake()
 
@@ -43,22 +57,8 @@ def add_job_records(host: DriverHost, jobs: Runners, keeper: Keeper) -> None:
         names = [name for name in records.held if name not in jobs.fetch.unfetched]
         return [(name.hex(), encode_record(records[name])) for name in names]
 
-    def keep(name: bytes, record: JobRecord) -> None:
-        # After a restart, a saved success makes `run_once` return, so its writes are saved first.
-        if name not in jobs.fetch.unfetched:
-            backlog.put(JOBS, name.hex(), encode_record(record))
-
-    def keep_fetched(names: set[bytes]) -> None:
-        for name in sorted(names & records.held.keys()):
-            keep(name, records[name])
-
-    def drop(name: bytes, record: JobRecord) -> None:
-        backlog.remove(JOBS, name.hex(), encode_record(record))
-
-    records.on_change.append(keep)
-    records.on_drop.append(drop)
     keeper.add(Table(JOBS, _merge_rows, load, dump))
-    jobs.fetch.on_fetched = keep_fetched
+    jobs.stored = JobRecords(keeper)
     jobs.save = keeper.save
 
 

@@ -160,7 +160,7 @@ class RunWatch:
 
 
 class Repeats:
-    """The rules above, applied to all that a board learns.
+    """The rules above, applied to all that a board tells its listener.
 
     Args:
         board: The board.
@@ -171,9 +171,6 @@ class Repeats:
         self._board = board
         self._report = report
         self._watches: dict[bytes, RunWatch] = {}
-        board.records.on_copy = self._check_copy
-        board.records.on_change.append(self._check_record)
-        board.on_row = self._check_entry
 
     def begin_run(self, job: Job, serial: int, has_started: Callable[[], bool]) -> None:
         """Watch a local run; see :class:`RunWatch`."""
@@ -183,7 +180,8 @@ class Repeats:
         """Stop watching a run. Call this before its outcome is recorded."""
         self._watches.pop(job.name, None)
 
-    def _check_copy(self, name: bytes, held: JobRecord, copy: JobRecord) -> None:
+    def check_copy(self, name: bytes, held: JobRecord, copy: JobRecord) -> None:
+        """Report the repeat that a copy proves together with the record that is held."""
         repeat = compare_copies(held, copy)
         if repeat is Repeat.TWO_SUCCESSES and self._is_singleton(name):
             return
@@ -203,12 +201,14 @@ class Repeats:
         rows = self._board.tables.by_job.get(name, {}).values()
         return any(row.flags & OFFERS and row.flags & (RUNS | DONE) for row in rows)
 
-    def _check_record(self, name: bytes, record: JobRecord) -> None:
+    def check_record(self, name: bytes, record: JobRecord) -> None:
+        """Report a second run that a changed record proves during a local run."""
         watch = self._watches.get(name)
         if watch is not None and watch.check_record(record):
             self._report_overlap(watch)
 
-    def _check_entry(self, name: bytes, row: Row) -> None:
+    def check_entry(self, name: bytes, row: Row) -> None:
+        """Report a second run that a peer's entry proves during a local run."""
         watch = self._watches.get(name)
         if watch is not None and watch.check_entry(row):
             self._report_overlap(watch)

@@ -24,15 +24,11 @@ RECOVERED_SECONDS: Final = 60.0
 
 
 class SingletonDuty(Duty):
-    """A call of ``run_while_owner``.
-
-    Attributes:
-        may_be_final: Whether a return of the function also counts for higher-ranked members.
-    """
+    """A call of ``run_while_owner``."""
 
     def __init__(self, board: Board, spec: JobSpec, observer: Observer, now: float) -> None:
         super().__init__(board, spec, observer, now)
-        self.may_be_final = True
+        self._may_be_final = True
         self._has_returned = False
         self._is_published = False
         self._recovery_serial = 0
@@ -82,5 +78,16 @@ class SingletonDuty(Duty):
             self._has_returned = outcome is RunOutcome.SUCCEEDED
             self._write(JobRecord(result=self._result(outcome, now, failure)))
 
+    def note_return(self, *, may_be_final: bool, defers_to_owner: bool) -> None:
+        """Note what the function knew when it ended without an error.
+
+        Args:
+            may_be_final: Whether its return also counts for higher-ranked members.
+            defers_to_owner: Whether it has seen that another member owns its key.
+        """
+        self._may_be_final = may_be_final
+        if defers_to_owner:
+            self._board.pass_on(self.job, to_owner=True)
+
     def _withdraw(self) -> None:
-        self._board.withdraw(self.job, is_done=self._has_returned, may_be_final=self.may_be_final)
+        self._board.withdraw(self.job, is_done=self._has_returned, may_be_final=self._may_be_final)

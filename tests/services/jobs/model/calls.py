@@ -10,16 +10,9 @@ class CallingProgram(Program):
         super().__init__(process, ledger)
         self._works, self.duties = {}, {}
         if self.world.disks is not None:
-            self._disk = self.world.disks[process.name]
-            for name, row in self._disk.items():
+            for name, row in self.world.disks[process.name].items():
                 self.board.tables.publish(name, self.build.decode_record_untrusted(row))
                 self.service.is_used = True
-            self.board.records.on_change.append(self._save)
-
-    def _save(self, name, record):
-        build = self.build
-        saved = build.decode_record_untrusted(self._disk.get(name) or build.encode_record(record))
-        self._disk[name] = build.encode_record(build.merge(saved, record))
 
     def drain(self):
         self.board.set_readiness(is_open=False)

@@ -261,8 +261,7 @@ class History:
         self._set_links(cuts)
         interval = world.now, world.now + seconds
         self.ledger.splits.append(interval)
-        all_count = all(each.build.counts_hosts for each in world.processes.values())
-        if all_count and seconds < WAIT_SECONDS:
+        if seconds < WAIT_SECONDS:
             self.ledger.counted_splits.append(interval)
         world.run_for(seconds)
 

@@ -16,9 +16,15 @@ class Program:
     def __init__(self, process, ledger):
         self.process, self.ledger = process, ledger
         self.world, self.build = process.world, process.build
-        self.board = self.build.Board(process.name, LEASE, process.wall_us, self.notify)
-        if self.build.counts_hosts:
-            self.board.count_hosts(WAIT_SECONDS, process.host_responds)
+        self.board = self.build.board(
+            process.name,
+            LEASE,
+            process.wall_us,
+            self.notify,
+            outvoted_limit=WAIT_SECONDS,
+            host_responds=process.host_responds,
+            record_changed=self._save,
+        )
         self.service = self.build.Jobs(self.board, lambda: self.world.now, RETRY, lambda: None)
         self.service.attach(process)
         self.runs = {}
@@ -26,6 +32,12 @@ class Program:
         """The program's own stop flag, at which an endless function returns."""
         self._parked = {}
         process.program = self
+
+    def _save(self, name, record):
+        if self.world.disks is not None:
+            build, disk = self.build, self.world.disks[self.process.name]
+            saved = build.decode_record_untrusted(disk.get(name) or build.encode_record(record))
+            disk[name] = build.encode_record(build.merge(saved, record))
 
     def members_changed(self, has_ended=None):
         process = self.process
@@ -38,8 +50,7 @@ class Program:
 
     def member_failed(self, member, *, has_ended):
         """Take the news that a member has failed although its host responds."""
-        if self.build.counts_hosts:
-            self.board.note_response(member, self.process.now, has_ended=has_ended)
+        self.board.note_response(member, self.process.now, has_ended=has_ended)
 
     def wake(self):
         self.service.call(None, 0)
