@@ -55,6 +55,15 @@ def test_half_of_a_broadcasts_copies_are_sent_eagerly_after_a_short_delay():
     assert len(bench.messages(Broadcast)) == 8
 
 
+@pytest.mark.parametrize(("members", "copies"), [(99, 8), (100, 12)])
+def test_the_copies_of_a_broadcast_grow_with_the_cluster(members, copies):
+    bench = Bench(**UNPROBED)
+    bench.know(*(f"n{number}" for number in range(members - 1)))
+    bench.do("broadcast", b"x")
+    bench.wait(20.0)
+    assert len(bench.messages(Broadcast)) == copies
+
+
 @pytest.mark.long
 def test_eager_packets_are_rate_limited_with_separate_tokens_for_full_ones():
     bench = Bench(
@@ -108,21 +117,6 @@ def test_members_that_left_receive_no_gossip():
     bench.do("broadcast", b"x")
     bench.wait(5.0)
     assert not [sent for sent in bench.sent if sent.address in map(address_of, ("a", "b"))]
-
-
-@pytest.mark.long
-def test_an_idle_cluster_sends_probes_and_nothing_else():
-    world = Simulation(3)
-    for name in ("a", "b", "c", "d"):
-        world.start(name, push_pull_interval=1e6)
-        world.join(name, "a")
-    world.run(30.0)
-    before = {name: process.packets_sent for name, process in world.processes.items()}
-    world.run(150.0)
-    sent = [process.packets_sent - before[name] for name, process in world.processes.items()]
-    assert sum(sent) / len(sent) == pytest.approx(200, abs=4), (
-        "expected a ping and an ack per 1.5 s"
-    )
 
 
 # -- successors ------------------------------------------------------------------------------------

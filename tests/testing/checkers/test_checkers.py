@@ -12,7 +12,7 @@ from tests.testing.checkers.stories import (
     ask_as_a_stranger,
     ask_misled,
 )
-from tests.testing.simulation.forming import OF_EVIDENCE, OF_MEMBERLIST, OF_SEALED
+from tests.testing.simulation.forming import OF_EVIDENCE, OF_SEALED
 from trio_gossip.testing.checkers.catalogue import ALL
 
 ELSEWHERE = {"broadcasts-in-order"}
@@ -42,7 +42,7 @@ def test_a_correct_cluster_passes_and_exercises_every_applicable_checker():
     assert idle[0] == OF_EVIDENCE, (
         "only the evidence checkers may be idle with memberlist's detector"
     )
-    assert idle[1] == OF_MEMBERLIST
+    assert not idle[1]
 
 
 @pytest.mark.long

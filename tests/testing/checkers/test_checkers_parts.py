@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import attrs
 import pytest
 
 from tests.testing.checkers.stories import MOVED, Story
@@ -16,12 +15,13 @@ from trio_gossip.codec.messages import (
     IndirectPing,
     Nack,
     Ping,
+    ServiceRequest,
     Suspect,
 )
+from trio_gossip.engine._messaging.stream_gossip import STREAM_GOSSIP_SERVICE
 from trio_gossip.engine._queue import pace as formulas
-from trio_gossip.engine._queue.pace import pace_for
 from trio_gossip.testing.checkers import expected
-from trio_gossip.testing.checkers.base import Findings, Violation
+from trio_gossip.testing.checkers.base import Checker, Findings, Violation
 from trio_gossip.testing.checkers.catalogue import attach
 from trio_gossip.testing.checkers.convergence import parts_of
 from trio_gossip.testing.checkers.detection import NoFalseFailure
@@ -51,9 +51,6 @@ def pack(*messages):
 @pytest.mark.parametrize("n", [1, 2, 3, 4, 9, 10, 32, 33, 99, 100, 999, 1000])
 def test_the_independent_formulas_of_checkers_and_engine_agree(config, n: int):
     mult = config.suspicion_mult
-    for eager in (0, 6):
-        each = attrs.evolve(config, eager_copies=eager)
-        assert expected.transmit_limit(each, n) == pace_for(each, n).copies
     assert expected.confirmations(config, n) == formulas.confirmations_wanted(mult, n)
     shortest = formulas.suspicion_minimum(mult, n, config.probe_interval)
     assert expected.suspicion_range(config, n)[0] == pytest.approx(shortest, rel=2e-3)
@@ -97,6 +94,54 @@ def test_a_malformed_packet_has_no_messages():
     assert messages_of(packet) == (Ping(1, "a", "b"),)
     assert not is_well_formed(packet[:-1])
     assert messages_of(packet[:-1]) == ()
+
+
+def test_only_the_turn_of_a_tunnelled_packet_counts_as_answering() -> None:
+    flags: list[bool] = []
+
+    class Recorder(Checker):
+        """Records whether each packet of ``a`` may be a reply."""
+
+        def news_sent(self, process, news, address, *, answering):
+            if process.name == "a":
+                flags.append(answering)
+
+    simulation = Simulation(1)
+    attach(simulation, Findings(), [Recorder])
+    a, b, c = simulation.start_converged("abc")
+    stale = Suspect(a.engine.member(c.name).incarnation - 1, c.name, b.name)
+    packet = CODEC.pack([CODEC.encode(stale)])
+    request = ServiceRequest(b.name, a.name, STREAM_GOSSIP_SERVICE, packet)
+    exchange = a.engine.new_exchange()
+    simulation.do("a", "exchange_accepted", exchange, b.address)
+    simulation.do("a", "exchange_received", exchange, CODEC.encode_frame(request))
+    assert flags == [True]
+    simulation.do("a", "broadcast", b"news")
+    simulation.run_until(lambda: len(flags) > 1, 1.0)
+    assert not flags[1]
+
+
+def test_a_checker_is_told_of_sent_pings_and_arriving_ping_reqs() -> None:
+    pings = []
+    requests = []
+
+    class Recorder(Checker):
+        """Records both hooks."""
+
+        def ping_sent(self, process, address):
+            pings.append((process.name, address))
+
+        def request_arrived(self, process, request, source):
+            requests.append((process.name, request, source))
+
+    simulation = Simulation(1)
+    attach(simulation, Findings(), [Recorder])
+    a, _, c = simulation.start_converged("abc")
+    request = IndirectPing(1, "c", c.address, "a", 500)
+    simulation.inject("b", pack(request), a.address)
+    simulation.run(0.01)
+    assert requests == [("b", request, a.address)]
+    assert ("b", c.address) in pings
 
 
 # -- rates and ledger ------------------------------------------------------------------

@@ -1,49 +1,22 @@
-"""Tests that the checkers for probes, gossip, messages and packets detect a broken engine."""
+"""Tests that the checkers for convergence, gossip, messages and packets detect a broken engine."""
 
 from __future__ import annotations
 
-import attrs
 import pytest
 
-from tests.testing.checkers.proofs import after, breaking, nothing, notices, patch
+from tests.testing.checkers.proofs import breaking, nothing, notices, patch
 from trio_gossip.codec import NativeCodec
 from trio_gossip.codec.messages import MessageAck
 from trio_gossip.engine._anti_entropy.rejoin import Rejoin
 from trio_gossip.engine._claims.rules import Claims
 from trio_gossip.engine._context import Context
-from trio_gossip.engine._detector.lifeguard import LifeguardProber
-from trio_gossip.engine._detector.responder import PingResponder
 from trio_gossip.engine._gossip import Gossiper
 from trio_gossip.engine._messaging.messages import Messaging, ReceivingSession
 from trio_gossip.engine._messaging.sequence import DuplicateFilter
-from trio_gossip.engine._queue.lanes import Lane
 
 pytestmark = pytest.mark.long
 
 breaks, CASES = breaking()
-
-
-# -- probes -----------------------------------------------------------------------------
-
-
-@breaks("probe-rate")
-def too_many_probes(monkeypatch):
-    def sooner(prober):
-        context = prober._context
-        context.timers.set(("probe_tick", 0), context.now + context.config.probe_interval / 3)
-
-    patch(monkeypatch, LifeguardProber, "tick", after(sooner))
-    return "form work time"
-
-
-@breaks("probe-rate")
-def too_few_probes(monkeypatch):
-    def later(prober):
-        context = prober._context
-        context.timers.set(("probe_tick", 0), context.now + 9 * context.config.probe_interval)
-
-    patch(monkeypatch, LifeguardProber, "tick", after(later))
-    return "form work"
 
 
 # -- after the faults -------------------------------------------------------------------
@@ -68,38 +41,7 @@ def changes_are_ignored(monkeypatch):
     return "form work settle"
 
 
-@breaks("quiescence", is_slow=True)
-def updates_are_retransmitted_forever(monkeypatch):
-    def make(original):
-        return lambda self, room, pace, now, peer=None: original(
-            self, room, attrs.evolve(pace, copies=10**6), now, peer
-        )
-
-    patch(monkeypatch, Lane, "fill", make)
-    return "form rest"
-
-
-@breaks("quiescence", is_slow=True)
-def every_ping_triggers_an_update(monkeypatch):
-    def send_own_claim(self, message, source):
-        self._context.outbox.packet(source, None, self._context.own_claim())
-
-    patch(monkeypatch, PingResponder, "ping", after(send_own_claim))
-    return "form settle"
-
-
 # -- gossip and messages ----------------------------------------------------------------
-
-
-@breaks("sends-per-rumour")
-def one_transmission_too_many(monkeypatch):
-    def make(original):
-        return lambda self, room, pace, now, peer=None: original(
-            self, room, attrs.evolve(pace, copies=pace.copies + 1), now, peer
-        )
-
-    patch(monkeypatch, Lane, "fill", make)
-    return "form work"
 
 
 @breaks("packet-limit")

@@ -8,10 +8,6 @@ from trio_gossip.testing.checkers import secrecy
 OF_SEALED = {checker.name for checker in ALL_CHECKERS if checker.__module__ == secrecy.__name__}
 """Checkers that do not apply to an unencrypted cluster."""
 
-
-OF_MEMBERLIST = {"probe-rate"}
-"""Checkers that apply only to memberlist's detector."""
-
 OF_EVIDENCE = {
     "gone-is-known",
     "ended-is-gone",

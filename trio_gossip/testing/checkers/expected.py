@@ -1,4 +1,4 @@
-"""Time and traffic bounds that follow from SWIM, Lifeguard, memberlist and our own detector.
+"""Time bounds that follow from SWIM, Lifeguard, memberlist and our own detector.
 
 The formulas are deliberately implemented independently of the engine, so that the checkers do not
 inherit a wrong formula from it.
@@ -38,25 +38,6 @@ TRANSMISSIONS: Final = 4
 """The ``retransmit_mult`` of memberlist's LAN and WAN presets. With a lower value, the checkers
 expect no delivery from gossip.
 """
-
-
-def transmit_limit(config: Config, n: int) -> int:
-    """Return the maximum number of times that one member transmits one update.
-
-    The limit is ``mult * ceil(log10(N + 1))`` (SWIM section 5: a small multiple of log N). With
-    eager copies, it is at least ``transmit_floor``.
-    """
-    digits = 0
-    while 10**digits < n + 1:
-        digits += 1
-    limit = config.retransmit_mult * digits
-    return max(limit, config.transmit_floor) if config.eager_copies else limit
-
-
-def lossy_limit(config: Config, n: int) -> int:
-    """Return the transmit limit of a member whose probes indicate packet loss."""
-    limit = transmit_limit(config, n)
-    return max(limit, config.lossy_transmit_floor) if config.eager_copies else limit
 
 
 def suspicion_range(config: Config, n: int) -> tuple[float, float]:

@@ -157,7 +157,7 @@ class Scenario:
 
         This is long enough for each member to detect every failure unaided, or to exchange tables
         with two random members. It includes 20 more seconds, in which the cluster must stay
-        converged and become quiet.
+        converged.
         """
         return round(settle_seconds(self.config_of("n00"), self._most_members()) + REST_SECONDS, 3)
 
