@@ -84,8 +84,3 @@ async def error_of(call, *args, **options):
     except Exception as error:
         return error
     return None
-
-
-def driver_of(member):
-    """Return the driver of a member, or of the member behind a proxy."""
-    return getattr(member, "_inside", member)._driver

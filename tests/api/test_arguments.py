@@ -13,6 +13,7 @@ from enum import Enum, StrEnum
 import anyio
 import pytest
 
+from tests.drivers import driver_of
 from trio_gossip import (
     Call,
     Config,
@@ -75,11 +76,6 @@ async def read_all(block):
         return sorted([response async for response in responses])
 
 
-def driver_of(member):
-    inside = getattr(member, "_inside", member)  # on asyncio, the program has a proxy
-    return inside._driver
-
-
 def names_of(members):
     return [member.name for member in members]
 
@@ -90,7 +86,7 @@ def names_of(members):
 async def register(a, b, text):
     b.answers(text("new"))(echo)
     b.answers(text("stream"))(items)
-    return await a.ask("b", "new", b"1"), list(driver_of(b).rpc_server.by_name)
+    return await a.ask("b", "new", b"1"), list(driver_of(b).features.rpc_server.by_name)
 
 
 async def be_refused(a, _b, text):
@@ -113,7 +109,10 @@ async def write(a, b, text):
     a.expiring(text("map"), ttl=60).set_text(text("key"), text("value"))
     await anyio.sleep(1)
     for scope in Scope:  # or anti-entropy would compare them again and again
-        assert driver_of(a).state.replica(scope).digest == driver_of(b).state.replica(scope).digest
+        assert (
+            driver_of(a).features.state.replica(scope).digest
+            == driver_of(b).features.state.replica(scope).digest
+        )
     expiring = b.expiring("map", ttl=60)
     return b.state.get("key", text("a")), b.shared.items(text("k")), expiring.get("key")
 
@@ -275,7 +274,7 @@ async def job_names(a, key, tag=None):
 
 async def replica_names(a, _b, text):
     await a.replicate(text("words"), snapshot=bytes, merge=len)
-    return list(driver_of(a).rpc_server.by_name)
+    return list(driver_of(a).features.rpc_server.by_name)
 
 
 STORED_NAMES = {

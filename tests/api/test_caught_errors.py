@@ -9,6 +9,7 @@ from unittest.mock import patch
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from tests.web.live_page import ask
 from trio_gossip import ClusterStoppedError, JoinError, open_member, start_member
 from trio_gossip.engine import Engine
@@ -43,7 +44,7 @@ async def test_the_probe_fails_and_only_a_failure_is_logged(world, caplog, error
 async def test_the_error_is_logged_even_if_the_loop_cannot_be_woken(world, caplog):
     a = await world.start("a")
     await trio.sleep(1.1)
-    a._driver._waiting.deadline = float("inf")
+    driver_of(a)._waiting.deadline = float("inf")
     with patch.object(trio.CancelScope, "cancel", side_effect=MemoryError):
         interrupt_call(a)
     await trio.sleep(20)

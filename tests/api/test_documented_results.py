@@ -6,7 +6,8 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from tests.api.lone import complete, driver_of, forever, on_each_loop, run_alone
+from tests.api.lone import complete, forever, on_each_loop, run_alone
+from tests.drivers import driver_of
 from tests.runtime.world import next_of, seed_of, until
 from trio_gossip import (
     AnswerError,
@@ -78,7 +79,7 @@ def test_only_an_empty_mapping_asks_every_member_and_each_false_wildcard_warns_o
 @on_each_loop
 def test_ask_all_lists_a_suspect_as_missing_without_calling_it(loop, monkeypatch):
     async def main(a):
-        monkeypatch.setattr(type(driver_of(a).ownership), "suspects", lambda *_: ["b"])
+        monkeypatch.setattr(type(driver_of(a).features.ownership), "suspects", lambda *_: ["b"])
         a.answers("forever")(forever)
         async with a.ask_all({}, "forever") as replies:
             assert replies.missing["a"] is None
@@ -110,7 +111,7 @@ def test_the_time_left_is_that_of_the_last_write_and_at_most_that_of_the_map(mon
         assert keys.time_left("key") == pytest.approx(30, abs=0.01)
 
         # This is how a key looks if its writer's clock is ahead.
-        monkeypatch.setattr(type(a._driver.expiring), "time_left", lambda *_: 31)
+        monkeypatch.setattr(type(driver_of(a).features.expiring), "time_left", lambda *_: 31)
         assert keys.time_left("key") == 30
 
     run_alone("trio", main)
@@ -171,6 +172,7 @@ def test_restore_takes_the_named_keys_or_all_and_none_if_one_is_not_set_aside():
         engine=SimpleNamespace(call_service=None),
         submit=lambda _function, _service, command: restored.append(command),
     )
+    driver.features = driver
     shared = ClusterShared(driver)
     with pytest.raises(LocalProtocolError, match="'other'"):
         shared.restore("x", "other")
@@ -184,7 +186,7 @@ def test_only_the_first_erasure_of_the_tags_is_reported(monkeypatch):
 
     async def main(a):
         # The log has a rate limit of its own, which would hide a second warning.
-        monkeypatch.setattr(a._driver, "remark", remarks.append)
+        monkeypatch.setattr(driver_of(a), "remark", remarks.append)
         for meta in (b"other", b"?role=a", b""):
             a.update_meta(meta)
             assert len(remarks) == 1

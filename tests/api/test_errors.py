@@ -8,6 +8,7 @@ import pytest
 import trio
 import trio.testing
 
+from tests.drivers import driver_of
 from tests.runtime.world import catching, config_of, seed_of, soon
 from tests.runtime.wrapping import WrappedTransport
 from trio_gossip import GossipError, JoinError, LocalProtocolError, open_cluster, serve_cluster
@@ -271,7 +272,7 @@ async def test_an_interrupted_call_stops_the_cluster_and_later_calls_do_not_hang
 
     async def call_after_interrupt():
         async with transport, open_cluster(config_of("a"), transport) as a:
-            monkeypatch.setattr(type(a._driver.engine), "update_meta", interrupted)
+            monkeypatch.setattr(type(driver_of(a).engine), "update_meta", interrupted)
             with pytest.raises(KeyboardInterrupt):
                 a.update_meta(b"new")
             with pytest.raises(GossipError, match="has stopped"):

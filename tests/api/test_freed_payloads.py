@@ -17,6 +17,7 @@ from contextlib import AsyncExitStack, suppress
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import (
     AnswerError,
     Call,
@@ -130,7 +131,7 @@ class Pair:
 
     def rpc_server(self):
         inside = self.server if self.backend == "trio" else self.server._inside
-        return inside._driver.rpc_server
+        return driver_of(inside).features.rpc_server
 
     def cut_connections(self):
         for connection in list(self.rpc_server().connections):

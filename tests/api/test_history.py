@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import LocalProtocolError, Reason
 from trio_gossip._runtime.history import LINES_MAX
 from trio_gossip._runtime.loop_lag import LoopLag
@@ -138,7 +139,7 @@ async def test_trouble_distinguishes_cut_off_from_slow(gossip_network, monkeypat
             assert (a.trouble()[0], b.trouble()) == ("cut off", None)
         await gossip_network.run_for(60)
         assert a.trouble() is None
-        a._driver.engine._context.awareness.apply(3)
+        driver_of(a).engine._context.awareness.apply(3)
         assert a.trouble()[0] == "slow"
         lag = LoopLag(smoothed=0.5)
         assert b.trouble()[1].startswith("this process is 0.5 s late")
@@ -211,7 +212,7 @@ async def test_cut_off_lasts_until_all_failed_members_are_forgotten(
 @pytest.mark.long
 async def test_forget_reports_none_for_a_member_that_refuses_the_call(gossip_network):
     async with gossip_network.clusters(*"abc") as (a, b, c):
-        b._driver.rpc_server.by_name.clear()
+        driver_of(b).features.rpc_server.by_name.clear()
         await c.leave()
         assert await a.forget("c") == {"a": True, "b": None}
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import MessageReceived
 
 NAMES = [f"10.0.0.{number}" for number in range(1, 11)]
 
 
 def counts(clusters, name):
-    return [each._driver.engine.statistics().counters.get(name, 0) for each in clusters]
+    return [driver_of(each).engine.statistics().counters.get(name, 0) for each in clusters]
 
 
 @pytest.mark.long
@@ -34,7 +35,7 @@ async def test_a_broadcast_sent_once_reaches_all_members_and_relaying_stops(
     ):
         for cluster in clusters if repeats else ():
             await nursery.start(repeat, cluster)
-        driver = clusters[1]._driver
+        driver = driver_of(clusters[1])
         for size in (0, 10, 1300):  # one copy of each, in the form that a Go member sends
             packet = b"\x08" + bytes(size)
             driver.turn(driver.engine.receive_packet, packet, clusters[0].local.address)

@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from tests.codec.lzw import compressed
+from tests.drivers import driver_of
 from trio_gossip import JoinError, LocalProtocolError, MessageReceived, Versions
 from trio_gossip._model.addresses import Address
 from trio_gossip.codec._memberlist import MemberlistCodec
@@ -66,7 +67,7 @@ async def test_a_forged_claim_at_the_maximum_incarnation_removes_no_member(gossi
     forged = MemberlistCodec("x", 300).encode(kind(2**32 - 1, NAMES[2], NAMES[1]))
     async with gossip_network.clusters(*NAMES, wire="memberlist") as clusters:
         for cluster in clusters:
-            driver = cluster._driver
+            driver = driver_of(cluster)
             driver.turn(driver.engine.receive_packet, forged, Address(NAMES[1], 7946))
         await gossip_network.run_for(60)
         assert all(active(cluster) == NAMES for cluster in clusters)
@@ -92,7 +93,7 @@ async def test_a_cancelled_join_leaves_no_pending_command(gossip_network):
         for wait in (0.0005, 0.001, 0.0015, 0.002, 0.003, 0.004):
             with trio.move_on_after(wait):
                 await alone.join([NAMES[0]])
-        assert not alone._driver.engine._context.outbox.commands
+        assert not driver_of(alone).engine._context.outbox.commands
         await alone.join([NAMES[0]])
         await gossip_network.wait_agreed(*clusters, alone)
 

@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from tests.runtime.world import next_of, until
 from trio_gossip import Lagged, MessageReceived, PeerUnreachableError
 from trio_gossip._bootstrap.snapshot import Snapshot
@@ -105,7 +106,7 @@ async def test_a_member_without_the_capability_gets_a_stream_for_each_message(wo
     with b.events() as events:
         await a.send_reliable("b", b"x")
         assert await payloads(events, 1) == [b"x"]
-    assert a._driver.sender.open == 0
+    assert driver_of(a).features.sender.open == 0
 
 
 @pytest.mark.long

@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import (
     Lagged,
     MemberJoined,
@@ -140,7 +141,7 @@ async def test_a_start_of_any_length_keeps_its_messages_until_the_program_subscr
     gossip_network,
 ):
     async with gossip_network.clusters("a", "b") as (a, b):
-        with b._driver.rpc_server.starting():
+        with driver_of(b).features.rpc_server.starting():
             await send(a, b"1")
             await trio.sleep(10 * STARTUP_SECONDS)
         await trio.sleep(10 * STARTUP_SECONDS)
@@ -179,7 +180,7 @@ async def test_a_message_is_confirmed_only_while_the_program_subscribes(
             with b.events() as events:
                 await send(a, payload)
                 assert await read(events) == [payload]
-        assert b._driver.engine.messaging.held == 0
+        assert driver_of(b).engine.messaging.held == 0
 
 
 @pytest.mark.long
@@ -374,7 +375,7 @@ async def test_a_program_can_subscribe_for_the_first_time_while_its_member_fails
     async def receive(a):
         async with open_member("b", join=[a.local.address], store="gossip.db") as b:
             await send(a, b"1")
-            b._driver.nursery.start_soon(fail)
+            driver_of(b).nursery.start_soon(fail)
             with trio.CancelScope(shield=True):
                 for _ in range(steps):
                     await trio.lowlevel.checkpoint()

@@ -5,7 +5,8 @@ from functools import partial
 import attrs
 import pytest
 
-from tests.api.lone import complete, driver_of, error_of, forever, on_each_loop, run_alone
+from tests.api.lone import complete, error_of, forever, on_each_loop, run_alone
+from tests.drivers import driver_of
 from trio_gossip import Call, CallTimeoutError, QuestionRefusedError, StreamCall
 from trio_gossip._api import calls
 from trio_gossip._runtime.jobs.runners import Runners
@@ -166,7 +167,7 @@ def test_each_option_of_a_replica_is_passed_on_and_saving_without_a_store_warns(
     async def main(a):
         replicate = partial(a.replicate, "words", snapshot=bytes, merge=len)
         with monkeypatch.context() as patch:
-            patch.setattr(driver_of(a), "store", "the store")
+            patch.setattr(driver_of(a).features, "store", "the store")
             await replicate()
             await replicate(save=False)
             await replicate(timeout=None, save=True)

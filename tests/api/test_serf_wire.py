@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import (
     BroadcastRateError,
     LocalProtocolError,
@@ -85,7 +86,7 @@ async def test_ask_ask_all_and_ask_any_return_responses(clusters):
 @pytest.mark.long
 async def test_identical_concurrent_calls_share_one_query(clusters):
     clusters[0].answers("load")(handler)
-    clock = clusters[1]._driver.engine._components.requests.find(SERF_SERVICE).queries._clock
+    clock = driver_of(clusters[1]).engine._components.requests.find(SERF_SERVICE).queries._clock
     before = clock.time
     async with clusters[1].ask_all({}, "load") as replies:
         assert await anext(replies)
@@ -153,9 +154,9 @@ async def test_a_cancelled_call_leaves_no_pending_state(clusters):
     with trio.move_on_after(0.5):
         await clusters[0].ask(NAMES[1], "nothing")
     await trio.sleep(0.1)
-    driver = clusters[0]._driver
-    assert not driver.rpc_client._calls
-    assert not driver.rpc_client._batches
+    driver = driver_of(clusters[0])
+    assert not driver.features.rpc_client._calls
+    assert not driver.features.rpc_client._batches
     assert not driver.engine._context.outbox.commands
 
 
@@ -225,11 +226,11 @@ async def test_a_join_during_a_leave_keeps_the_member_alive(gossip_network, clus
 @pytest.mark.long
 async def test_a_false_leave_is_refuted_to_its_sender_in_a_two_member_cluster(gossip_network):
     async with gossip_network.clusters(*NAMES[:2], wire="serf") as (one, other):
-        driver = one._driver
+        driver = driver_of(one)
         leave = write_map(LEAVE, LTime=30, Node=NAMES[0], Prune=False)
         driver.turn(driver.engine.receive_packet, b"\x08" + leave, other.local.address)
         await gossip_network.run_for(0.05)  # before the next push/pull
-        serf = other._driver.engine._components.requests.find(SERF_SERVICE)
+        serf = driver_of(other).engine._components.requests.find(SERF_SERVICE)
         assert serf._statuses[NAMES[0]] == 31
 
 

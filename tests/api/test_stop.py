@@ -8,6 +8,7 @@ import trio
 
 from tests.api.waits import WAITS, list_public_waits, wait_in_task, write_unconfirmed
 from tests.clocks import late_clock
+from tests.drivers import driver_of
 from tests.runtime.world import config_of
 from trio_gossip import (
     ClusterStoppedError,
@@ -94,7 +95,7 @@ class Scene:
         await self.start_peer()
         with self.b.subscribe("topic"):
             async with open_cluster(config_of("a", drain_timeout=1.0), self.transport) as self.a:
-                self.a._driver.nursery.start_soon(self._notice_stop)
+                driver_of(self.a).nursery.start_soon(self._notice_stop)
                 await self.a.join([self.b.local.address])
                 write_unconfirmed(self.a)
                 yield self.a
@@ -259,7 +260,7 @@ async def test_a_block_that_has_caught_the_error_of_a_turn_is_not_cancelled_sile
         async with scene.member() as a:
             await scene.start_shielded("job", scene.clean_up_slowly)
             with suppress(MemoryError):
-                a._driver.turn(interrupted)
+                driver_of(a).turn(interrupted)
             await a.wait_member("nobody")
 
     with pytest.raises(ClusterStoppedError):
@@ -286,7 +287,7 @@ async def test_a_slow_cleanup_is_not_blamed_on_a_thread(scene, caplog):
 @pytest.mark.long
 async def test_a_job_that_is_stuck_in_a_thread_gets_the_advice_for_threads(scene, caplog):
     async with scene.member() as a:
-        a._driver.jobs.reports.stuck("work", is_in_thread=True)
+        driver_of(a).features.jobs.reports.stuck("work", is_in_thread=True)
     assert "still runs; a thread must check current_job()" in caplog.text
 
 
@@ -368,7 +369,7 @@ async def test_a_task_of_the_member_that_outlives_its_nursery_opens_no_connectio
     async with scene.member() as a:
         pass
     with pytest.raises(ClusterStoppedError):
-        await a._driver.rpc_client.ask(scene.b.local, "forever", b"")
+        await driver_of(a).features.rpc_client.ask(scene.b.local, "forever", b"")
     with pytest.raises(ClusterStoppedError):
         await first_join(a, ["10.0.0.2"], pytest.fail)
 

@@ -29,6 +29,7 @@ class Node:
             rpc_server=SimpleNamespace(add=self._add_handler),
             rpc_client=SimpleNamespace(ask=self._ask),
         )
+        driver.features = driver
         self.forget = DiagnosticsMixin(driver, None).forget
 
     def _unlist(self, name):

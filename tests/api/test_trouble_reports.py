@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.drivers import driver_of
 from trio_gossip._api.expiring import MAPS_MAX, MapUsage
 from trio_gossip._api.status import describe_traffic, read_status, unready_cause
 from trio_gossip.services._rpc.tally import BACKGROUND_PREFIX
@@ -113,5 +114,7 @@ async def test_a_member_reports_its_topics_before_and_after_its_first_subscripti
     with a.subscribe("news"):
         assert data_record(read_status(a))["topics"] == [{"name": "news", "subscribers": 1}]
         failing = [FailingTopic("news", "unreachable", "b")]
-        monkeypatch.setattr(type(a._driver.topics.hub), "failing_topics", lambda _: failing)
+        monkeypatch.setattr(
+            type(driver_of(a).features.topics.hub), "failing_topics", lambda _: failing
+        )
         assert data_record(read_status(a))["failing_topics"] == 1

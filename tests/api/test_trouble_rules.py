@@ -85,6 +85,7 @@ def member_with(**changes):
             describe_overload=lambda: facts.overload,
         ),
     )
+    driver.features = driver
     finding = SimpleNamespace(advice=facts.refusal, describe_refusing=lambda _: facts.refusing)
     joiner = SimpleNamespace(
         finder=SimpleNamespace(finding=finding), silent_seeds=lambda: facts.silent_seeds

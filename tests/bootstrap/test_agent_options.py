@@ -12,6 +12,7 @@ import trio
 from tests.bootstrap.options import QUICK, echo, tls
 from tests.cli.certificate_files import OTHER_CA, issued
 from tests.cli.control.control_helpers import connect, send_request, wait_until
+from tests.drivers import driver_of
 from trio_gossip import Config, ConfigError, JoinError, MemberState, open_member, start_member
 from trio_gossip._bootstrap.options.table import OPTIONS
 from trio_gossip._control import discovery, locations
@@ -35,22 +36,22 @@ async def test_settings_can_be_passed_as_keyword_arguments():
         assert a.config == Config.wan(name="a", probe_interval=7)
     async with open_member("a", HERE, config=Config.safe(name="x"), packet_bytes_max=4000) as a:
         assert a.config == Config.safe(name="a", packet_bytes_max=4000)
-        assert a._driver.transport.packet_limit == 4000
+        assert driver_of(a).transport.packet_limit == 4000
 
 
 async def test_the_key_of_the_user_takes_no_room_from_a_packet():
     async with open_member("a", HERE, **QUICK) as a:
-        assert a._driver.transport.packet_limit == a.config.packet_bytes_max
+        assert driver_of(a).transport.packet_limit == a.config.packet_bytes_max
 
 
 async def test_a_keyring_keeps_its_encrypted_packets_within_the_limit():
     async with open_member("a", HERE, keyring=Keyring([Key.generate()]), **QUICK) as a:
-        assert a._driver.transport.inner.packet_limit == a.config.packet_bytes_max
+        assert driver_of(a).transport.inner.packet_limit == a.config.packet_bytes_max
 
 
 async def test_an_advertised_host_gets_the_bound_port():
     async with open_member("a", HERE, advertise="127.0.0.2") as a:
-        assert a.local.address == ("127.0.0.2", a._driver.transport.local_address.port)
+        assert a.local.address == ("127.0.0.2", driver_of(a).transport.local_address.port)
 
 
 @pytest.mark.parametrize(
@@ -166,7 +167,7 @@ async def test_the_snapshot_and_a_monitor_do_not_count_as_readers_of_messages(
             monitor = await stack.enter_async_context(await connect(path))
             await monitor.send_all(pack("monitor"))
         await wait_until(lambda: a.statistics().subscriptions)
-        subscriptions = a._driver.subscriptions
+        subscriptions = driver_of(a).features.subscriptions
         subscriptions._patience = 0.0
         with a.events(limit=1):
             await a.send_reliable("a", b"fills it")

@@ -5,6 +5,7 @@ from contextlib import asynccontextmanager, suppress
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import Config, GossipError, MemberFailed, MemberLeft, open_cluster, open_member
 from trio_gossip._bootstrap.security import Security
 from trio_gossip.transport import TransportWrapper
@@ -120,7 +121,7 @@ async def test_the_leave_does_not_hide_the_error_that_stopped_a_member():
 
     async def run():
         async with open_member("a", HERE) as a:
-            a._driver.nursery.start_soon(crash)
+            driver_of(a).nursery.start_soon(crash)
             await trio.sleep_forever()
 
     with pytest.RaisesGroup(LookupError, allow_unwrapped=True, flatten_subgroups=True):
@@ -143,7 +144,7 @@ async def test_an_interrupted_block_ends_if_its_leave_raises_an_error_after_the_
         async with open_member("a", HERE) as a:
             a.add_singleton("job", job)  # something to drain
             await has_begun.wait()
-            monkeypatch.setattr(type(a._driver.engine), "leave", crash)
+            monkeypatch.setattr(type(driver_of(a).engine), "leave", crash)
             raise KeyboardInterrupt
 
     with pytest.RaisesGroup(KeyboardInterrupt, LookupError, flatten_subgroups=True):

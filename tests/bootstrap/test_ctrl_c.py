@@ -11,6 +11,7 @@ from trio.lowlevel import current_task, currently_ki_protected, in_trio_task
 
 from tests.cli.certificate_files import write_member
 from tests.cli.control.control_helpers import send_request
+from tests.drivers import driver_of
 from trio_gossip import Config, MemberFailed, MemberLeft, open_member, serve_cluster
 from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip_transports import Key, Keyring, open_socket_transport
@@ -180,11 +181,11 @@ async def in_a_turn_of_the_programs_task(a, _b, press):
         press()
         return []
 
-    a._driver.turn(command)
+    driver_of(a).turn(command)
 
 
 async def in_a_call_of_the_programs_task(a, b, press):
-    client = a._driver.rpc_client
+    client = driver_of(a).features.rpc_client
     start_call = client.start_call
 
     def interrupted(*args, **options):

@@ -5,6 +5,7 @@ import sys
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import (
     Config,
     JoinError,
@@ -66,7 +67,7 @@ async def test_a_member_starts_alone_and_retries_if_its_seed_is_busy(caplog, mon
     monkeypatch.setattr("trio_gossip._runtime.join.BUSY_TIMEOUTS", 0.3)  # one more attempt
     short_timeout = Config.local(name="b", stream_timeout=0.6)
     async with open_member("a", HERE) as a:
-        a._driver.engine._components.push_pull.responders = a.config.sync_concurrent_max
+        driver_of(a).engine._components.push_pull.responders = a.config.sync_concurrent_max
         async with open_member("b", HERE, join=[a.local.address], config=short_timeout) as b:
             assert len(b.members()) == 1
     assert "retrying in the background" in caplog.text
@@ -117,7 +118,7 @@ async def test_calls_during_the_start_wait_for_their_handlers(monkeypatch):
 
     async def join_until_both_calls_wait(member, *rest, **options):
         await join(member, *rest, **options)
-        while member._driver.rpc_server.unregistered.free > server.ANSWERS_DEFAULT - 2:
+        while driver_of(member).features.rpc_server.unregistered.free > server.ANSWERS_DEFAULT - 2:
             assert not results
             await trio.lowlevel.checkpoint()
 

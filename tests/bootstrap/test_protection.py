@@ -8,6 +8,7 @@ import trio
 from tests.bootstrap.options import QUICK
 from tests.cli.certificate_files import CA, issued
 from tests.compatibility.mixed import PATIENCE
+from tests.drivers import driver_of
 from trio_gossip import ConfigError, JoinError, Key, KeyChangeError, Keyring, open_member
 from trio_gossip._bootstrap import first_join
 from trio_gossip._bootstrap.snapshot_format import HEAD
@@ -62,7 +63,7 @@ def names(cluster):
 
 
 def is_encrypted(cluster):
-    return cluster._driver.transport.keyring is not None
+    return driver_of(cluster).transport.keyring is not None
 
 
 # -- who can join ----------------------------------------------------------------------
@@ -348,7 +349,7 @@ async def test_certificates_alone_cover_packets_unless_the_member_is_plain(certi
         member("b", plain=plain, join=[a.local.address], **certified("b"), **patient) as b,
     ):
         await b.ping("a")
-        assert b._driver.transport.is_protected is not plain
+        assert driver_of(b).transport.is_protected is not plain
 
 
 @pytest.mark.long

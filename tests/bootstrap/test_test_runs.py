@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import open_member
 from trio_gossip.testing.plugin import RUN_VARIABLE
 from trio_gossip_transports import Key, Keyring
@@ -50,7 +51,7 @@ async def test_a_test_and_a_server_on_one_host_stay_apart(member, first, second,
 @pytest.mark.long
 async def test_a_test_does_not_dial_a_server_that_is_too_busy_for_beacons(member):
     async with member("server", "") as server:
-        server._driver.transport.locator.respond = lambda *_: None
+        driver_of(server).transport.locator.respond = lambda *_: None
         async with member("test", "run"):
             assert names(server) == ["server"]
 

@@ -12,6 +12,7 @@ import trio
 import trio.testing
 
 from tests.cli.processes import PATIENCE, agent, running, wait_for_monitors
+from tests.drivers import driver_of
 from trio_gossip import Config, MessageReceived, open_member, serve_cluster
 from trio_gossip._control.handlers import Control
 from trio_gossip._control.wire import send_chunked
@@ -80,7 +81,7 @@ async def show_message(observe, ended):
         nursery.start_soon(observe, a)
         await trio.testing.wait_all_tasks_blocked()
         with trio.fail_after(PATIENCE), little_memory():
-            a._driver.publish(MESSAGE)
+            driver_of(a).publish(MESSAGE)
             await ended.wait()
         nursery.cancel_scope.cancel()
 

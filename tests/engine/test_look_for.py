@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip.engine._probe import LOOK_FOR_SECONDS
 
 pytestmark = pytest.mark.long
@@ -12,7 +13,7 @@ PATIENCE = 10.0
 
 async def look_for(cluster, member, *patience):
     """Return the result, and the virtual seconds that it took."""
-    driver = cluster._driver
+    driver = driver_of(cluster)
     began = trio.current_time()
     found = await driver.command(driver.engine.look_for, member, *patience)
     return found, pytest.approx(trio.current_time() - began, abs=0.1)

@@ -25,7 +25,7 @@ arguments |= dict(tags={"is": "b"}, drain_timeout=300)
 begun = Event()
 
 def wait_for_drain():
-    while not cluster._inside._driver.rpc_server.is_closed:
+    while not cluster._inside._driver.features.rpc_server.is_closed:
         time.sleep(0.01)
 
 def export():

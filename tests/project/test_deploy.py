@@ -30,6 +30,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tests.cli.certificate_files import write_member
 from tests.cli.processes import ANY_PORT, PATIENCE, agent, environment, run, run_to_end
+from tests.drivers import driver_of
 from tests.project.copies import COPY
 from tests.project.files import ROOT, project_files
 from trio_gossip import Config, Keyring, open_cluster, open_member
@@ -396,7 +397,7 @@ async def metrics_with_a_failed_member():
             "state_returned",
             "job_ran_twice",
         ):
-            a._driver.engine.bump(event)  # an event has no series until it first occurs
+            driver_of(a).engine.bump(event)  # an event has no series until it first occurs
         found = exposed(generate_latest(registry).decode())
         names = f"{PREFIX}gone_timestamp_seconds", f"{PREFIX}events_total"
         return {name: found[name] for name in names}
@@ -433,7 +434,9 @@ async def metrics_with_failing_topics():
         open_cluster(Config.local(name="a"), transport) as a,
     ):
         registry.register(ClusterCollector(a))
-        a._driver.topics.load().failing_topics = lambda: failing  # real ones take half a minute
+        driver_of(a).features.topics.load().failing_topics = lambda: (
+            failing
+        )  # real ones take half a minute
         found = exposed(generate_latest(registry).decode())
     return {name: labels for name, labels in found.items() if "topic" in labels}
 

@@ -7,6 +7,7 @@ import sys
 
 import pytest
 
+from tests.drivers import driver_of
 from tests.project.files import ROOT
 from tests.project.pages import DOCS, code_blocks
 from tests.testing.kit.on_asyncio import on_asyncio
@@ -36,7 +37,7 @@ def test_the_probe_fails_once_an_error_has_stopped_the_member():
     app.state.cluster = member
     thread = member._thread
     status_before = asyncio.run(status(app, "/livez"))
-    thread.soon(lambda: thread._driver.nursery.start_soon(run_out_of_memory))
+    thread.soon(lambda: driver_of(thread).nursery.start_soon(run_out_of_memory))
     assert thread.ended.exception(60) is not None
     assert status_before == 200
     assert asyncio.run(status(app, "/livez")) == 503

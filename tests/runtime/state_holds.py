@@ -1,5 +1,6 @@
 """Filling a member's state, and watching what keeps it unready."""
 
+from tests.drivers import driver_of
 from trio_gossip._runtime.readiness import Hold
 
 
@@ -9,7 +10,7 @@ def counter(member, name):
 
 def watch_holds(member):
     """Return a list that gets an entry whenever the member starts to wait for the state."""
-    readiness, holds = member._driver.readiness, []
+    readiness, holds = driver_of(member).features.readiness, []
     readiness.listeners.append(lambda: Hold.STATE in readiness and holds.append(readiness.cause))
     return holds
 

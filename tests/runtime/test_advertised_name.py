@@ -5,6 +5,7 @@ from unittest.mock import call, patch
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from tests.runtime.world import address_of, seed_of, soon, until
 from tests.runtime.wrapping import WrappedTransport
 from tests.tiers import last_in_ci, slow
@@ -224,7 +225,7 @@ async def test_other_warnings_of_the_engine_change_no_address(world):
     _, z, names = await start(world, [OWN])
     names.hosts = [STALE]
     for _ in range(50):
-        z._driver.turn(lambda now: [Remark("other", "another warning")])
+        driver_of(z).turn(lambda now: [Remark("other", "another warning")])
         await trio.sleep(1)
         assert z.local.address.host == OWN
 

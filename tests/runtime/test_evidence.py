@@ -4,6 +4,7 @@ import pytest
 import trio
 
 from tests.clocks import START
+from tests.drivers import driver_of
 from tests.runtime.world import host_of, seed_of
 from tests.runtime.wrapping import WrappedTransport
 from trio_gossip import Address, JoinError
@@ -18,7 +19,7 @@ from trio_gossip_transports import EncryptedTransport, Key, Keyring
 
 def spy(cluster, *names):
     """Return a list that records calls to the named engine methods, in order."""
-    engine = cluster._driver.engine
+    engine = driver_of(cluster).engine
     calls = []
 
     def watched(name):
@@ -151,10 +152,10 @@ class ManualClock:
 async def test_blocking_the_loop_between_two_deadlines_is_measured_as_lag(world):
     a = await world.start("a")
     clock = ManualClock()
-    a._driver.lag._meter._clock = clock
+    driver_of(a).lag._meter._clock = clock
     await trio.sleep(1)  # skip the pass in which the clock was replaced
-    a._driver.lag.longest = a._driver.lag._meter.least_longest = 0.0
-    a._driver.lag._meter.smoothed = 0.0
+    driver_of(a).lag.longest = driver_of(a).lag._meter.least_longest = 0.0
+    driver_of(a).lag._meter.smoothed = 0.0
     await trio.sleep(10)
     lag = a.statistics().loop_lag
     assert (lag.last, lag.smoothed, lag.longest) == (0.0, 0.0, 0.0)
@@ -199,14 +200,14 @@ def test_a_meter_started_during_an_io_wait_reports_no_lag():
 @pytest.mark.long
 async def test_clusters_on_one_loop_share_a_meter_but_not_their_longest_lag(world):
     a = await world.start("a")
-    meter = a._driver.lag._meter
+    meter = driver_of(a).lag._meter
     clock = ManualClock()
     meter._clock = clock
     await trio.sleep(1)
     clock.now += 0.5
     await trio.lowlevel.checkpoint()
     b = await world.start("b")
-    assert b._driver.lag._meter is meter
+    assert driver_of(b).lag._meter is meter
     clock.now += 0.25
     await trio.lowlevel.checkpoint()
     assert b.statistics().loop_lag.longest == 0.25

@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from tests.runtime.raw_streams import read_all
 from trio_gossip import Address, Member, MemberState, QuestionRefusedError
 from trio_gossip._runtime.inbound import (
@@ -106,10 +107,10 @@ async def test_a_member_is_served_while_strangers_occupy_all_shared_connections(
             await trio.sleep(float(question.payload))
 
         async with trio.open_nursery() as calls:
-            calls.start_soon(x._driver.rpc_client.ask, a.local, "wait", b"5")
+            calls.start_soon(driver_of(x).features.rpc_client.ask, a.local, "wait", b"5")
             await began.wait()
             with pytest.raises(QuestionRefusedError, match="too many connections"):
-                await y._driver.rpc_client.ask(a.local, "wait", b"0")
+                await driver_of(y).features.rpc_client.ask(a.local, "wait", b"0")
             assert await b.ask("a", "wait", b"0") == b""
 
 

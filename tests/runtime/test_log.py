@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from tests.clocks import START
+from tests.drivers import driver_of
 from tests.runtime.world import soon
 from trio_gossip._runtime.journal import LINES_BURST
 from trio_gossip.engine.outputs import Remark
@@ -60,7 +61,7 @@ async def test_a_repeated_remark_is_logged_with_exponential_backoff(world, caplo
     """A member with a wrong address must not log a line every minute for as long as it runs."""
     monkeypatch.setattr("trio_gossip._runtime.driver.REMARK_SECONDS", 1.0)
     monkeypatch.setattr("trio_gossip._runtime.driver.REMARK_SECONDS_MAX", 60.0)
-    driver = (await world.start("a"))._driver
+    driver = driver_of(await world.start("a"))
     caplog.clear()
     logged_at = []
     for second in [*range(250), 400, 401]:

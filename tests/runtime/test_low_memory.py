@@ -5,6 +5,7 @@ import trio
 
 from tests.clocks import START
 from tests.control_groups import MIB, Machine
+from tests.drivers import driver_of
 from trio_gossip._runtime.low_memory import MEMORY_STEADY_SECONDS
 from trio_gossip._runtime.wall_clock import WallClock
 
@@ -104,7 +105,7 @@ async def test_busy_timers_cause_one_reading_a_second(machine):
     async with machine.open_cluster() as cluster:
         for number in range(8):
             cluster.expiring("carts", ttl=60).set(str(number), bytes(MIB))
-            cluster._driver._low_memory.check(START + 100 + number / 4)
+            driver_of(cluster).features.low_memory.check(START + 100 + number / 4)
         assert count(cluster) == 2
 
 

@@ -6,6 +6,7 @@ from contextlib import suppress
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from tests.runtime.world import seed_of, until
 from trio_gossip import Config, JoinError, PeerUnreachableError, open_cluster
 from trio_gossip.testing import GossipNetwork
@@ -90,7 +91,7 @@ def test_loser_waits_while_the_holder_answers_and_then_catches_up():
             loser = members["y" if holder == "x" else "x"]
             scopes["a"].cancel()  # nobody repeats the report of the conflict
             await trio.sleep(60)
-            readiness = loser._driver.readiness
+            readiness = driver_of(loser).features.readiness
             assert "has this member's name" in readiness.cause
 
             scopes[holder].cancel()

@@ -5,6 +5,7 @@ from itertools import pairwise
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import Config
 from trio_gossip._runtime.phases import phase_generator
 from trio_gossip.services._topics.publisher import MARK_SECONDS
@@ -28,7 +29,7 @@ def test_without_a_seed_each_start_has_another_phase():
 async def test_only_the_first_time_mark_comes_early(world):
     a, b = await world.cluster_of("ab")
     times = [trio.current_time()]
-    a._driver.topics.load().publisher.tick = lambda: times.append(trio.current_time())
+    driver_of(a).features.topics.load().publisher.tick = lambda: times.append(trio.current_time())
     with b.subscribe("news"):
         await trio.sleep(4 * MARK_SECONDS)
     first, *others = (later - earlier for earlier, later in pairwise(times))

@@ -8,6 +8,7 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
+from tests.drivers import driver_of
 from tests.runtime.feature_host import FeatureHost
 from tests.runtime.outages import Traffic, end_a_silence, outage
 from tests.runtime.rpc.hosts import LoneHost, client_of
@@ -271,7 +272,7 @@ async def test_only_the_connections_across_a_cut_are_renewed(world):
     clusters = await world.cluster_of("abcdefgh")
     clusters[0].expiring("logins", ttl=600).set("key", b"value")
     await trio.sleep(10)
-    senders = clusters[0]._driver.expiring.mesh.senders
+    senders = driver_of(clusters[0]).features.expiring.mesh.senders
     before = dict(senders)
     await outage(world, "abcd", "efgh", 4)
     await trio.sleep(10)
@@ -387,7 +388,7 @@ async def test_a_message_connection_with_nothing_in_flight_is_renewed(world, far
         await a.send_reliable("b", b"1")
         await outage(world, "a", "b", 7)
         await trio.sleep(2)
-        assert a._driver.sender.open == 0
+        assert driver_of(a).features.sender.open == 0
         with trio.fail_after(2):
             await a.send_reliable("b", b"2")
 

@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from tests.runtime.state_holds import counter, fill
 from tests.runtime.stopping import stop
 from trio_gossip import Address, Member, MemberState
@@ -69,7 +70,7 @@ async def test_a_handover_continues_after_the_rate_limit_has_interrupted_it(
     monkeypatch.setattr(rate_limit, "WORK_RATE", 100.0)
     async with gossip_network.clusters("a", "b") as (a, b):
         monkeypatch.setattr(StatePlane, "reconcile", lambda *_: None)
-        monkeypatch.setattr(b._driver.state, "_announced", lambda *_: None)
+        monkeypatch.setattr(driver_of(b).features.state, "_announced", lambda *_: None)
         b.shared.set("key", b"")  # without any state, it would fetch by itself
         fill(a, 16, 60_000)
         await stop(gossip_network, a)
@@ -81,8 +82,8 @@ async def test_a_handover_continues_after_the_rate_limit_has_interrupted_it(
 @pytest.mark.long
 async def test_a_refusal_at_the_rate_limit_gives_no_status(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
-        driver = a._driver
-        b._driver.state._rate_limiter.charge("a", gossip_network.now, records=10**9)
+        driver = driver_of(a)
+        driver_of(b).features.state._rate_limiter.charge("a", gossip_network.now, records=10**9)
         assert not await driver.command(driver.engine.call_service, STATE_SERVICE, StateAsk("b"))
 
 

@@ -5,6 +5,7 @@ from contextlib import AsyncExitStack, suppress
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from tests.runtime.state_holds import counter, fill, watch_holds
 from tests.tiers import first_quick
 from trio_gossip import JoinError
@@ -41,7 +42,7 @@ async def test_a_slow_transfer_holds_readiness_back_for_as_long_as_it_takes(goss
         began = gossip_network.now
         async with gossip_network.cluster("new", join="old") as new:
             assert not new.is_ready
-            assert "fetching the cluster's state" in new._driver.readiness.cause
+            assert "fetching the cluster's state" in driver_of(new).features.readiness.cause
             await new.wait_ready()
             assert gossip_network.now - began > PATIENCE_SECONDS
             assert len(new.shared.items()) == 1000
@@ -217,7 +218,7 @@ async def test_a_peer_that_never_finishes_fetching_is_not_waited_for_for_ever(
 ):
     async with gossip_network.clusters("a") as (a,):
         status = encode_status(PeerStatus(phase=catch_up.CatchUpPhase.FETCHING, age=100))
-        monkeypatch.setattr(a._driver.state, "state", lambda: status)
+        monkeypatch.setattr(driver_of(a).features.state, "state", lambda: status)
         async with gossip_network.cluster("new", join="a") as new:
             assert not new.is_ready
             with trio.fail_after(WAIT_SECONDS_MAX + 2):

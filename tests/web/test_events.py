@@ -9,6 +9,7 @@ from functools import partial
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from tests.web.live_page import ask, browser, shows, with_token
 from trio_gossip import Config, ContactLost, Lagged, MessageReceived, serve_cluster
 from trio_gossip.web import serve_page
@@ -164,8 +165,8 @@ async def test_the_page_shows_senders_and_sizes_and_keeps_a_join_in_view(browser
             with a.events():
                 for _ in range(MESSAGES_KEPT):
                     await b.send_reliable("a", b"small")
-                a._driver.publish(Lagged(1))
-                a._driver.publish(Lagged(1))
+                driver_of(a).publish(Lagged(1))
+                driver_of(a).publish(Lagged(1))
                 await b.send_reliable("a", bytes(2048))
             await trio.to_thread.run_sync(check_cards)  # filled from /stream
             await trio.to_thread.run_sync(open_page, page)

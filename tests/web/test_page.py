@@ -9,6 +9,7 @@ import trio
 
 from tests.cli.processes import PATIENCE, agent, run
 from tests.compatibility.versions import CURRENT
+from tests.drivers import driver_of
 from tests.kernel import HAS_IPV6
 from tests.web.live_page import TOKEN, ask, browser, shows, with_token
 from trio_gossip import Config, ContactLost, open_member, serve_cluster
@@ -400,7 +401,7 @@ async def test_the_page_shows_left_members_tag_filters_and_isolation(browser, mo
             )
             await shown("zone=x: 2 of 2 active", "#rows")
             monkeypatch.setattr("trio_gossip.engine._turn.health.LocalFaultGuard.isolated", True)
-            members[0]._driver.publish(ContactLost())
+            driver_of(members[0]).publish(ContactLost())
             await shown("is cut off: no member responds", "#trouble")
             await shown("cut off", "#link")
         nursery.cancel_scope.cancel()

@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from tests.bootstrap.options import tls
+from tests.drivers import driver_of
 from tests.web.live_page import ask, browser, shows, with_token  # noqa: F401 - browser is a fixture
 from trio_gossip import GossipError, QuestionRefusedError, open_member
 from trio_gossip.web import serve_page
@@ -227,8 +228,8 @@ async def test_cards_appear_with_their_content_and_report_their_problems(
             "message-log",
         ]
 
-        monkeypatch.setattr(type(a._driver.expiring), "fullness", 0.9)
-        monkeypatch.setattr(type(a._driver.state.shared), "fullness", 1.0)
+        monkeypatch.setattr(type(driver_of(a).features.expiring), "fullness", 0.9)
+        monkeypatch.setattr(type(driver_of(a).features.state.shared), "fullness", 1.0)
         a.add_every("report", 1, fail)
         await page.shows(f"Expiring maps are 90 % full: {MARKUP}", "#summary")
         await page.shows("Shared state is 100 % full", "#summary")

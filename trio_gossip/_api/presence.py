@@ -46,7 +46,7 @@ class ClusterPresence:
     """
 
     def __init__(self, driver: Driver) -> None:
-        self._local = driver.presence
+        self._local = driver.features.presence
 
     def enter(self, room: str, who: str, value: bytes = b"") -> AbstractContextManager[None]:
         """Return a context manager that lists ``who`` in ``room`` for the duration of its block.

@@ -99,7 +99,7 @@ def read_status(cluster: Cluster[Any]) -> Status:
     driver.own_thread.check()
     statistics = cluster.statistics()
     maps, maps_fullness = cluster._expiring_usage()
-    hub = driver.topics.hub
+    hub = driver.features.topics.hub
     return Status(
         config=cluster.config,
         local=cluster.local,
@@ -107,7 +107,7 @@ def read_status(cluster: Cluster[Any]) -> Status:
         traffic=describe_traffic(statistics, is_protected=driver.transport.is_protected),
         statistics=statistics,
         is_ready=cluster.is_ready,
-        hold=driver.readiness.cause,
+        hold=driver.features.readiness.cause,
         unready_cause=unready_cause(cluster),
         is_isolated=cluster.is_isolated,
         reached=cluster.reached,
@@ -118,10 +118,10 @@ def read_status(cluster: Cluster[Any]) -> Status:
         silent_hosts=cluster._silent_hosts(),
         quorum_mismatches=cluster._quorum_mismatches(),
         vacant_seeds=cluster._joiner.finder.finding.silence.vacant(),
-        shared_fullness=driver.state.shared.fullness,
+        shared_fullness=driver.features.state.shared.fullness,
         maps=maps,
         maps_fullness=maps_fullness,
-        subscribers=driver.topics.subscriber_counts(),
+        subscribers=driver.features.topics.subscriber_counts(),
         failing_topics=[] if hub is None else hub.failing_topics(),
     )
 
@@ -139,7 +139,7 @@ def unready_cause(cluster: Cluster[Any], *, may_be_isolated: bool = False) -> st
     """
     if cluster.local.state is MemberState.LEFT:
         return "this member has left"
-    if cause := cluster._driver.readiness.cause:
+    if cause := cluster._driver.features.readiness.cause:
         return cause
     # A member that holds the lease of its quorum is the one that has to serve, even alone.
     if cluster.is_isolated and not (may_be_isolated or cluster.config.quorum):

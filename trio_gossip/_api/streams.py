@@ -147,7 +147,9 @@ class StreamsMixin(CallsMixin):
     def _new_inlet(self, post: ToMember) -> Inlet:
         """Return the inlet for a reader that reaches the member's thread by ``post``."""
         driver = self._driver
-        return Inlet(post, driver.config.message_bytes_max, driver.rpc_server.window_budget)
+        return Inlet(
+            post, driver.config.message_bytes_max, driver.features.rpc_server.window_budget
+        )
 
     @asynccontextmanager
     async def _stream(

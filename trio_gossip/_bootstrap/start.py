@@ -99,7 +99,7 @@ async def wait_for_start(member: Cluster[Any], plan: MemberPlan, seconds: float)
     refusals.end_start()
     check_join_accepted(member, plan)  # a slow seed may have rejected this member since
 
-    cause = member._driver.readiness.cause
+    cause = member._driver.features.readiness.cause
     if patience.cancelled_caught and cause is not None:
         text = "start_timeout has passed, so reads may lack keys until this member is ready: %s"
         logger.warning(text, cause)

@@ -1,7 +1,8 @@
 """The I/O layer: trio tasks that drive one member's sans-IO engine and perform its outputs.
 
 The main loop
-    * ``driver.py``: the loop itself. It also creates the features.
+    * ``driver.py``: the loop itself, and the turns.
+    * ``features.py``: creates the features, and passes the driver's news to them.
     * ``host.py``: the interfaces between the driver and its features.
     * ``wall_clock.py``: the member's wall clock, which may be virtual.
     * ``phases.py``: random offsets that keep the timers of different members out of step.

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from trio_gossip._model.addresses import Address
     from trio_gossip._model.config.settings import Config
     from trio_gossip._model.events import MemberEvent
     from trio_gossip._runtime.callbacks import ThreadGuard
@@ -88,7 +89,7 @@ def engine_time(host: DriverHost, now: float) -> float:
 
 
 class Feature:
-    """A part of a member that runs beside the engine. ``Driver.features`` lists them all.
+    """A part of a member that runs beside the engine. ``features.py`` creates them all.
 
     Attributes:
         services: The feature's sans-IO protocols that run inside the engine.
@@ -103,6 +104,9 @@ class Feature:
 
     def contact_changed(self) -> None:
         """Handle the start or the end of this member's isolation."""
+
+    def dialled(self, address: Address) -> None:
+        """Handle the news that one of the engine's dials has reached a peer."""
 
     def missed_writes(self) -> None:
         """Handle the news that this member was declared failed while its process was paused."""

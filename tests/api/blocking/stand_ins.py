@@ -18,7 +18,9 @@ class IdleMember:
 
     def __init__(self):
         self.draining = Mock(leave=AsyncMock(), finish_work=AsyncMock())
-        driver = Mock(draining=self.draining, turn_error=None, has_logged_turn_error=False)
+        driver = Mock(
+            features=Mock(draining=self.draining), turn_error=None, has_logged_turn_error=False
+        )
         self.cluster = Mock(_driver=driver)
         self.ending = None
         self.has_ended = threading.Event()

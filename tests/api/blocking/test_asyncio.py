@@ -9,6 +9,7 @@ from contextlib import suppress
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import (
     AnswerError,
     JoinError,
@@ -143,7 +144,7 @@ async def test_a_job_is_cancelled_when_it_belongs_to_another_member(a):
 async def test_a_member_that_dies_cancels_the_block_and_raises_the_cause(a):
     async def close_transport_and_wait(swallowed):
         async with open_member("b", HERE) as b:
-            b._thread.start(b._inside._driver.transport.aclose)
+            b._thread.start(driver_of(b).transport.aclose)
             with suppress(*swallowed):
                 await asyncio.sleep(SOON)
 

@@ -9,6 +9,7 @@ import pytest
 import trio
 
 from tests.api.blocking.stand_ins import run_of_job
+from tests.drivers import driver_of
 from trio_gossip import QuestionRefusedError
 from trio_gossip._api.blocking import backends
 from trio_gossip._api.blocking.backends import AsyncioBackend, ThreadBackend
@@ -153,9 +154,9 @@ def test_a_call_to_the_own_member_raises_only_if_it_could_never_end(
     handler, has_choice, waits_for_slot, failure
 ):
     async def main():
-        thread = Mock(loop=asyncio.get_running_loop())
-        thread._driver.config.name = "web"
-        thread._driver.rpc_server.by_name = {"name": handler}
+        thread = Mock(["loop", "_driver"], loop=asyncio.get_running_loop())
+        driver_of(thread).config.name = "web"
+        driver_of(thread).features.rpc_server.by_name = {"name": handler}
         attempt = Attempt("web", "name", has_choice, False, waits_for_slot)
         with blocking_deliberately():
             return blocking_backend(thread).wait_direct("ask", InstantCall(attempt), thread)
@@ -170,7 +171,7 @@ def test_a_call_to_the_own_member_raises_only_if_it_could_never_end(
 
 def test_a_read_in_the_own_loop_raises_the_timeout_of_its_call():
     async def main():
-        thread = Mock(loop=asyncio.get_running_loop())
+        thread = Mock(["loop", "_driver"], loop=asyncio.get_running_loop())
         thread.call.side_effect = AssertionError("the read goes on waiting")
         future = Future()
         future.set_exception(TimeoutError("the call's own"))

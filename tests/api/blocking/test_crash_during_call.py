@@ -10,6 +10,7 @@ import pytest
 import trio
 
 from tests.api.blocking.stand_ins import PATIENCE
+from tests.drivers import driver_of
 from trio_gossip import ClusterStoppedError, open_member, start_member
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -23,7 +24,7 @@ def bug(*_args, **_options):
 
 
 def client_of(member):
-    return member._thread._driver.rpc_client
+    return driver_of(member._thread).features.rpc_client
 
 
 def in_thread(function, *args, **options):

@@ -10,6 +10,7 @@ from contextvars import ContextVar, copy_context
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import (
     AnswerError,
     Config,
@@ -289,7 +290,7 @@ def test_a_cancelled_handler_fails_its_call_although_the_main_task_was_once_canc
             for _ in range(2):  # the slot is free again
                 with pytest.raises(AnswerError, match="CancelledError"):
                     await a.ask("a", "cancel")
-            assert not a._inside._driver.draining._skips_intakes
+            assert not driver_of(a).features.draining._skips_intakes
 
     run(main)
 

@@ -9,6 +9,7 @@ from functools import partial
 
 import pytest
 
+from tests.drivers import driver_of
 from tests.runtime.rpc.owners import TYPED, counter, key_of
 from trio_gossip import (
     AnswerError,
@@ -47,7 +48,7 @@ def key(members):
 
 
 def hold(member, cause="a test says so"):
-    member._thread.call(member._inside._driver.readiness.set, Hold.EXPIRING, cause)
+    member._thread.call(driver_of(member).features.readiness.set, Hold.EXPIRING, cause)
 
 
 release = partial(hold, cause=None)
@@ -115,7 +116,7 @@ def test_a_call_waits_while_all_owners_are_catching_up(members, key):
 def test_a_timeout_between_attempts_counts_once_for_the_name(members, key, monkeypatch):
     a, b = members
     outcomes = []
-    tally = b._inside._driver.rpc_client.tally
+    tally = driver_of(b).features.rpc_client.tally
     monkeypatch.setattr(
         type(tally), "record", lambda own, *call, **_: outcomes.append((own, *call[:2]))
     )
@@ -230,7 +231,7 @@ def test_a_timeout_of_the_first_attempt_counts_once_for_the_name(members, key, m
     finish = threading.Event()
     a.answers("slow")(lambda _: finish.wait(PATIENCE) and b"")
     outcomes = []
-    tally = b._inside._driver.rpc_client.tally
+    tally = driver_of(b).features.rpc_client.tally
     monkeypatch.setattr(
         type(tally), "record", lambda own, *call, **_: outcomes.append((own, *call[:2]))
     )

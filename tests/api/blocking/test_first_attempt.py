@@ -5,6 +5,7 @@ import threading
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import ClusterStoppedError, LocalProtocolError, QuestionRefusedError
 from trio_gossip._api.blocking.bridge import ThreadBridge
 from trio_gossip._api.blocking.direct_calls import DirectAsk, DirectAskAny
@@ -73,7 +74,7 @@ async def test_a_call_that_finds_no_member_is_counted_once(gossip_network, bridg
     async with gossip_network.cluster("a") as a:
         with pytest.raises(QuestionRefusedError):
             await outcome(gossip_network, DirectAskAny(a, "role=none", "echo").start(bridge))
-        (totals,) = a._driver.rpc_client.tally.totals([])
+        (totals,) = driver_of(a).features.rpc_client.tally.totals([])
         assert totals.outcomes["refused"] == 1
 
 
@@ -81,7 +82,7 @@ async def test_a_call_keeps_its_serial_number_after_its_first_attempt(gossip_net
     async with gossip_network.cluster("a") as a:
         with pytest.raises(QuestionRefusedError):
             await outcome(gossip_network, DirectAskAny(a, {}, "missing").start(bridge))
-        client = a._driver.rpc_client
+        client = driver_of(a).features.rpc_client
         _, first_attempt = client.load("a")
         # With a later number, a drain that had begun during that attempt would miss the next.
         assert 0 < client.outliers.last_turn("a") < first_attempt
@@ -117,7 +118,7 @@ async def test_a_call_is_forgotten_however_it_ends(gossip_network, bridge):
         DirectAsk(a, "a", "hang", timeout=0.1).start(bridge)
         DirectAsk(a, "a", "hang").start(bridge).cancel()
         await gossip_network.run_for(0.5)
-        assert not a._driver.rpc_client.stop_callbacks
+        assert not driver_of(a).features.rpc_client.stop_callbacks
 
 
 async def test_a_call_ends_even_if_its_cancellation_hits_a_bug(gossip_network, bridge):
@@ -125,7 +126,7 @@ async def test_a_call_ends_even_if_its_cancellation_hits_a_bug(gossip_network, b
         a.answers("hang")(hang)
         call = DirectAsk(a, "a", "hang").start(bridge)
         await gossip_network.run_for(0.1)
-        a._driver.rpc_client.tally.record_unanswered = lambda *_: 1 / 0
+        driver_of(a).features.rpc_client.tally.record_unanswered = lambda *_: 1 / 0
         bridge.soon = lambda function: function()  # so that the error does not end the test's run
         with pytest.raises(ZeroDivisionError):
             call.cancel()

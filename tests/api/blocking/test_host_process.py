@@ -41,7 +41,7 @@ terminate = partial(os.kill, os.getpid(), signal.SIGTERM)
 
 def signal_during_drain(cluster, number):
     def send():
-        while not cluster._inside._driver.draining.has_begun:
+        while not cluster._inside._driver.features.draining.has_begun:
             time.sleep(0.01)
         signal.pthread_kill(threading.main_thread().ident, number)
     threading.Thread(target=send, daemon=True).start()
@@ -215,8 +215,8 @@ with start_member(**arguments) as cluster:
         """
 async def main():
     async with open_member(**arguments) as cluster:
-        never = partial(cluster._inside._driver.draining.wait_until, bool)
-        cluster._inside._driver.draining.add_output("stuck", lambda: 1, never)
+        never = partial(cluster._inside._driver.features.draining.wait_until, bool)
+        cluster._inside._driver.features.draining.add_output("stuck", lambda: 1, never)
         await hold_a_task(cluster)
         signal_during_drain(cluster, signal.SIGINT)
         signal.raise_signal(signal.SIGINT)

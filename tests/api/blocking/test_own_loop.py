@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.drivers import driver_of
 from trio_gossip import (
     BlockingCluster,
     QuestionRefusedError,
@@ -122,7 +123,7 @@ def test_a_call_passes_over_this_member_while_it_is_busy():
 
 def test_a_call_passes_over_this_member_while_it_is_catching_up():
     async def test(site):
-        site.web._inside._driver.rpc_server.is_catching_up = True
+        driver_of(site.web).features.rpc_server.is_catching_up = True
         assert site.view.ask_owner(key_of(site.view, "web"), "name") == b"peer"
 
     run(test)

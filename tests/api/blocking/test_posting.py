@@ -5,6 +5,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from tests.drivers import driver_of
 from trio_gossip import (
     BroadcastRateError,
     Config,
@@ -110,10 +111,10 @@ def test_a_caller_waits_when_too_many_messages_are_posted(monkeypatch):
 def test_a_drain_that_overtakes_a_posted_broadcast_flushes_it():
     with pair() as (a, b), b.events() as events:
         with held(a):
-            a._thread.soon(a._inside._driver.draining._start)
+            a._thread.soon(driver_of(a).features.draining._start)
             a.broadcast(b"last words")
             left = []
-            a._thread.soon(lambda: left.append(a._inside._driver.draining._ended.is_set()))
+            a._thread.soon(lambda: left.append(driver_of(a).features.draining._ended.is_set()))
         assert left == [False]
         a.close()
         assert payloads(events, 1) == [b"last words"]
@@ -135,7 +136,7 @@ def test_reading_a_fetched_event_makes_room_for_a_waiting_message():
             if number == 2:
                 assert next(events).payload == b"0"  # fetches all three
         sending = a._thread.start(a._inside.send_reliable, "b", b"6")
-        while not b._inside._driver.subscriptions.is_waited_for:
+        while not driver_of(b).features.subscriptions.is_waited_for:
             b.statistics()
         assert next(events).payload == b"1"
         sending.future.result(SOON)

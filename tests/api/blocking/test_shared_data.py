@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.drivers import driver_of
 from trio_gossip import ClusterStoppedError, Topic, open_member, start_member
 from trio_gossip._api.blocking.reading import BATCH
 from trio_gossip._api.blocking.thread import ClusterThread, running
@@ -89,7 +90,7 @@ def test_a_posted_broadcast_and_an_ordinary_one_are_not_charged_at_once(
     cluster, overtake, monkeypatch
 ):
     acquire = TokenBucket.try_acquire
-    bucket = cluster._inside._driver.engine.messaging._rate
+    bucket = driver_of(cluster).engine.messaging._rate
     steps = []
     others = []
 

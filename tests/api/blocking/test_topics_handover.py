@@ -66,7 +66,7 @@ async def test_a_burst_from_a_thread_does_not_wait_for_the_member_and_wakes_it_o
     posted = []
     proxy = TopicsProxy()
     proxy._thread = SimpleNamespace(check_running=lambda: None, soon=posted.append)
-    proxy._inside = SimpleNamespace(_driver=SimpleNamespace(topics=host))
+    proxy._inside = SimpleNamespace(_driver=SimpleNamespace(features=SimpleNamespace(topics=host)))
     for _ in range(3):
         proxy.publish("t", b"")
     (flush,) = posted

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from tests.cli.certificate_files import write_member
+from tests.drivers import driver_of
 from trio_gossip import open_member, start_member
 from trio_gossip_transports import Key, Keyring
 
@@ -98,4 +99,4 @@ def test_the_first_message_after_a_flush_revokes_the_idle_state_before_it_return
         for _ in range(20):
             assert a.flush_topics() == ()
             a.publish("t", b"")
-            assert not a._inside._driver.topics.hub.publisher.is_idle
+            assert not driver_of(a).features.topics.hub.publisher.is_idle

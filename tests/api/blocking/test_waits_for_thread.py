@@ -9,6 +9,7 @@ import pytest
 from prometheus_client import generate_latest
 
 from tests.api.scraping import registered, samples
+from tests.drivers import driver_of
 from trio_gossip import ClusterStoppedError, open_member, start_member
 from trio_gossip._api.blocking.bridge import ThreadBridge
 from trio_gossip.engine._claims.refutation import Refutation
@@ -66,7 +67,7 @@ def test_owners_returns_while_the_members_thread_is_held(with_member, is_in_turn
     def scene(a):
         local = a.local
         hold = Hold()
-        in_turn = partial(a._inside._driver.turn, hold.stand_still)
+        in_turn = partial(driver_of(a).turn, hold.stand_still)
         with hold.during(a, in_turn if is_in_turn else hold.stand_still):
             assert a.owners("key") == [local]
             assert a.owners("key", 2, tag=RED) == [local]

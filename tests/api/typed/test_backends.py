@@ -20,6 +20,7 @@ from tests.api.typed.game import (
     IllegalMoveError,
     Move,
 )
+from tests.drivers import driver_of
 from trio_gossip import (
     AnswerError,
     Call,
@@ -243,5 +244,5 @@ async def test_declared_errors_do_not_make_a_member_avoided(gossip_network):
             for _ in range(3):
                 with pytest.raises((IllegalMoveError, AnswerError)):
                     await a.ask_any(TAG, MOVE, move)
-            outliers = a._driver.rpc_client.outliers
+            outliers = driver_of(a).features.rpc_client.outliers
             assert outliers.is_avoided("a", "move", trio.current_time()) == is_avoided

@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from tests.drivers import driver_of
 from trio_gossip import open_member
 from trio_gossip._runtime.join import Joiner
 from trio_gossip.cli.agent.agent import _Agent
@@ -17,7 +18,7 @@ async def test_a_member_that_joins_while_the_agent_starts_is_printed(monkeypatch
     run, stop = Joiner.run, Stop()
 
     async def run_after_a_join(joiner, *, task_status):
-        await early.join([joiner._driver.engine.local.address])
+        await early.join([driver_of(joiner).engine.local.address])
         stop.ask()
         await run(joiner, task_status=task_status)
 

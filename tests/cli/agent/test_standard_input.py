@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import MessageReceived
 from trio_gossip.cli.agent import standard_input
 from trio_gossip.cli.agent.standard_input import READ_AHEAD_LINES, InputBroadcaster
@@ -24,7 +25,7 @@ def unread(monkeypatch):
 
 
 def broadcaster_of(cluster):
-    return InputBroadcaster(cluster, cluster._driver.config, leave_at_eof=False)
+    return InputBroadcaster(cluster, driver_of(cluster).config, leave_at_eof=False)
 
 
 @pytest.mark.parametrize(

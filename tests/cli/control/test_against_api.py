@@ -18,6 +18,7 @@ import trio
 
 from tests.cli.control.control_helpers import wait_until
 from tests.cli.processes import ANY_PORT, PATIENCE, agent, command, running
+from tests.drivers import driver_of
 from trio_gossip import Cluster, MessageReceived, open_member
 from trio_gossip._control import locations
 from trio_gossip._runtime.readiness import Hold
@@ -96,7 +97,9 @@ async def open_scene(condition, folder):
         if condition == "suspect":
             await add_suspect(scene)
         if condition == "unready":
-            scene.live["a"]._driver.readiness.set(Hold.UNRESPONSIVE, "the test holds it")
+            driver_of(scene.live["a"]).features.readiness.set(
+                Hold.UNRESPONSIVE, "the test holds it"
+            )
         yield scene
 
 

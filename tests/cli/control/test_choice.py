@@ -6,6 +6,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, closing
 import pytest
 
 from tests.cli.processes import PATIENCE, command
+from tests.drivers import driver_of
 from trio_gossip import open_member
 from trio_gossip._control import locations
 from trio_gossip._control.listening import listen
@@ -92,7 +93,7 @@ async def test_the_commands_take_lists_of_tags():
 async def test_info_says_whether_the_only_member_is_ready_and_why_not(cause, line):
     async with workers("a") as (member,):
         await member.wait_ready()
-        member._driver.readiness.set(Hold.UNRESPONSIVE, cause)
+        driver_of(member).features.readiness.set(Hold.UNRESPONSIVE, cause)
         plain = await command("info")
         assert plain.exit_code == 0
         assert f"\nready         {line}\n" in plain.stdout

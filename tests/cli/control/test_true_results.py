@@ -10,6 +10,7 @@ import trio
 
 from tests.cli.control.control_helpers import send_request, serving, wait_until
 from tests.cli.processes import assert_refused, command
+from tests.drivers import driver_of
 from trio_gossip import open_member
 from trio_gossip._control import locations
 from trio_gossip._control.server import RequestError
@@ -168,7 +169,7 @@ async def test_watch_reports_only_real_removals(path, monkeypatch, plane, remove
 
 async def test_a_ready_member_is_preferred(a):
     assert json.loads((await typed("calls --json")).stdout)["workers"] == ["a"]
-    a._driver.readiness.set(Hold.STORE, "it lacks keys")
+    driver_of(a).features.readiness.set(Hold.STORE, "it lacks keys")
     assert json.loads((await typed("calls --json")).stdout)["workers"] == ["b"]
 
 
@@ -180,7 +181,7 @@ async def test_calls_names_the_member_only_if_it_has_chosen_one(a):
 @pytest.mark.parametrize("words", ["shared get k", "state list --json", "expiring", "owners k"])
 async def test_reading_from_an_unready_member_gets_one_warning(a, words):
     ready = await typed(f"{words} --control a")
-    a._driver.readiness.set(Hold.STORE, "it lacks keys")
+    driver_of(a).features.readiness.set(Hold.STORE, "it lacks keys")
     unready = await typed(f"{words} --control a")
     assert (unready.exit_code, unready.stdout, ready.stderr) == (ready.exit_code, ready.stdout, "")
     (warning,) = unready.stderr.splitlines()
@@ -238,7 +239,7 @@ def test_formatting_the_status_does_not_change_it():
 
 @pytest.mark.parametrize("options", ["--tag role=db", "--tag role=db --tag stage=test"])
 async def test_ask_names_a_suspect_that_it_does_not_call(a, monkeypatch, options):
-    monkeypatch.setattr(a._driver.ownership, "suspects", lambda _: ["e"])
+    monkeypatch.setattr(driver_of(a).features.ownership, "suspects", lambda _: ["e"])
     done = await typed(f"ask greet {options} --control a")
     assert (done.exit_code, done.stdout) == (1, "c: hello\n")
     assert "e: the call never began" in done.stderr

@@ -6,6 +6,7 @@ import pickle
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import MemberState, PeerUnreachableError, UnconfirmedError, open_member
 from trio_gossip._runtime import confirm
 from trio_gossip._runtime.store import table
@@ -133,9 +134,9 @@ async def test_a_write_spreads_although_the_call_beside_it_is_cancelled_at_once(
     expiring = Kind("expiring")
     async with gossip_network.clusters("a", "b") as (a, b):
         await expiring.write(a, "first")
-        batch = a._driver.confirmer._join()
+        batch = driver_of(a).features.confirmer._join()
         expiring.of(a).set("k", b"v")
-        a._driver.confirmer._leave(batch)
+        driver_of(a).features.confirmer._leave(batch)
         await trio.sleep(0.05)
         assert expiring.get(b, "k") == b"v"
 

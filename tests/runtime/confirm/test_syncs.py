@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from tests.runtime.confirm.test_confirm import HOSTS, Kind, count_calls
 from trio_gossip import open_member
 from trio_gossip._runtime.store.file import StoreFile
@@ -56,7 +57,7 @@ async def test_a_store_that_cannot_be_written_is_named_until_it_works(
         write = StoreFile.write
 
         def write_to_full_disk(file, batch):
-            if file is not a._driver.store._file:
+            if file is not driver_of(a).features.store._file:
                 raise OSError("disk full")
             return write(file, batch)
 
@@ -70,7 +71,7 @@ async def test_a_store_that_cannot_be_written_is_named_until_it_works(
 async def test_a_process_does_not_vouch_for_what_its_predecessor_had(gossip_network):
     async with gossip_network.programs(serve, *HOSTS) as (a, _, _):
         ended = trio.Event()
-        syncs = Syncs(a._driver, ended.set)
+        syncs = Syncs(driver_of(a), ended.set)
         copy = syncs.copy_of(a.member("b"))
         await gossip_network.crash("b")
         await gossip_network.restart("b")
@@ -92,7 +93,7 @@ async def test_a_stream_is_kept_for_the_next_call_but_not_for_long(
             await trio.sleep(1)
         await trio.sleep(a.config.stream_timeout)
         assert len(dials) == 2
-        assert not a._driver.confirmer._syncs._tasks
+        assert not driver_of(a).features.confirmer._syncs._tasks
 
 
 async def test_without_a_quorum_no_peer_is_asked_to_sync(gossip_network, kind):

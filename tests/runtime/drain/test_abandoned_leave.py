@@ -4,6 +4,7 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
+from tests.drivers import driver_of
 from tests.runtime.jobs.probes import Probe, status
 
 DRAIN_SECONDS = 0.2
@@ -50,7 +51,7 @@ async def test_calls_are_accepted_again(gossip_network):
 
     async with gossip_network.clusters("a", "b") as (a, b):
         a.answers("echo")(echo)
-        await a._driver.draining.drain()
+        await driver_of(a).features.draining.drain()
         await a.join([])
         assert await b.ask("a", "echo", b"hello") == b"hello"
 
@@ -63,7 +64,7 @@ async def test_a_replica_is_repaired_again_and_handed_over_by_the_next_leave(gos
                 "bytes", snapshot=lambda state=state: bytes(sorted(state)), merge=state.update
             )
         await gossip_network.run_for(REPAIR_SECONDS)
-        await a._driver.draining.drain()
+        await driver_of(a).features.draining.drain()
         theirs.add(1)
         await a.join([])
         await gossip_network.run_for(REPAIR_SECONDS)

@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from tests.clocks import START
+from tests.drivers import driver_of
 from trio_gossip import (
     Config,
     GossipError,
@@ -270,7 +271,7 @@ async def test_broadcasts_are_flushed_on_the_memberlist_and_serf_wires(gossip_ne
         with b.events(1000) as events:
             for payload in payloads:
                 a.broadcast(payload, name="news" if wire == "serf" else "")
-            assert len(a._driver.engine.queued_broadcasts()) == len(payloads)
+            assert len(driver_of(a).engine.queued_broadcasts()) == len(payloads)
             await leave_and_end(gossip_network, a)
             with trio.fail_after(5):
                 while payloads:

@@ -22,6 +22,7 @@ from functools import partial
 
 import trio
 
+from tests.drivers import driver_of
 from tests.runtime.expiring import histories
 from tests.runtime.expiring.histories import KEYS, PATIENCE, TICK, TTL, History, learn
 from trio_gossip import MemberFailed, PeerUnreachableError
@@ -79,7 +80,7 @@ class FaultHistory(History):
             else:
                 self.forbid("unready", worker not in self.absent and worker)
 
-        worker.member._driver.readiness.listeners.append(check)
+        driver_of(worker.member).features.readiness.listeners.append(check)
 
     def peers_of(self, writer):
         """Return the workers that a writer counts as alive, with its count of their failures."""

@@ -29,6 +29,7 @@ from itertools import count
 import attrs
 import trio
 
+from tests.drivers import driver_of
 from tests.runtime.finding.site import HOSTS, until
 from trio_gossip import LocalProtocolError, open_member
 from trio_gossip.testing import GossipNetwork
@@ -182,7 +183,11 @@ class History:
         """Return the number of records in memory, and of rows in the files that are in use."""
         query = "SELECT count(*) FROM records WHERE tab = 'expiring'"
         files = [self.network._file(host, self.stores[host]) for host in self.hosts if self.store]
-        maps = [it for each in self.workers for it in each.member._driver.expiring.usage().values()]
+        maps = [
+            it
+            for each in self.workers
+            for it in driver_of(each.member).features.expiring.usage().values()
+        ]
         rows = sum(file.database.execute(query).fetchone()[0] for file in files)
         return rows + sum(each.records for each in maps)
 

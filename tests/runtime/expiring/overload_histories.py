@@ -20,6 +20,7 @@ from typing import NamedTuple
 
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import Config, open_cluster
 from trio_gossip.services._expiring.backlog import OVERLOAD_SECONDS
 from trio_gossip.services._expiring.channels import QUEUED_BYTES_MAX
@@ -201,7 +202,9 @@ class History:
             await self.expect("stuck", "readiness", peer.wait_ready)
 
     async def broken_connection(self):
-        self.rng.choice(list(self.writer._driver.expiring.mesh.senders.values())).close()
+        self.rng.choice(
+            list(driver_of(self.writer).features.expiring.mesh.senders.values())
+        ).close()
         await self.flush()
 
     async def bulk_load(self):

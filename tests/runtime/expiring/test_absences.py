@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from tests.runtime.expiring.writing import keys, write
 
 
@@ -16,7 +17,7 @@ def record_readiness(member, observe=lambda: None):
         if member.is_ready != (seen[-1][0] if seen else True):
             seen.append((member.is_ready, observe()))
 
-    member._driver.readiness.listeners.append(record)
+    driver_of(member).features.readiness.listeners.append(record)
     return seen
 
 
@@ -116,4 +117,4 @@ async def test_a_fatal_pause_starts_no_replication_in_a_cluster_without_keys(gos
             await trio.sleep(20)
         await trio.sleep(5)
         assert [is_ready for is_ready, _ in away] == [False, True]
-        assert not any(member._driver.expiring.mesh.senders for member in members)
+        assert not any(driver_of(member).features.expiring.mesh.senders for member in members)

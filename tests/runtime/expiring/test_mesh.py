@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import PeerUnreachableError
 from trio_gossip._runtime.readiness import Hold
 from trio_gossip.codec._services import EXPIRING_IN_USE, supports
@@ -27,7 +28,7 @@ async def test_nothing_runs_before_the_first_write(gossip_network: GossipNetwork
         await keys(a).flush()
         await trio.sleep(11)
         assert not any(supports(each, EXPIRING_IN_USE) for each in b.members())
-        assert not a._driver.expiring.mesh.senders
+        assert not driver_of(a).features.expiring.mesh.senders
         keys(a).set("k", b"v")
         await keys(a).flush()
         assert keys(b).get("k") == b"v"
@@ -39,7 +40,7 @@ async def test_a_member_that_declares_no_map_passes_the_keys_on(
 ) -> None:
     async with gossip_network.clusters("a", "agent") as (a, agent):
         changes: list[None] = []
-        agent._driver.readiness.listeners.append(lambda: changes.append(None))
+        driver_of(agent).features.readiness.listeners.append(lambda: changes.append(None))
         keys(a).set("k", b"v")
         await a.leave()
         assert not changes
@@ -107,10 +108,12 @@ async def test_a_write_after_the_first_flush_of_a_drain_is_flushed_too(
     gossip_network: GossipNetwork,
 ) -> None:
     async with gossip_network.clusters("a", "b") as (a, b):
-        await a._driver.draining.finish_work()
-        await a._driver.draining._flush()  # as when a handler takes half of the drain's time
+        await driver_of(a).features.draining.finish_work()
+        await driver_of(
+            a
+        ).features.draining._flush()  # as when a handler takes half of the drain's time
         keys(a).set("k", b"v")
-        await a._driver.draining.drain()
+        await driver_of(a).features.draining.drain()
         assert keys(b).get("k") == b"v"
 
 
@@ -123,7 +126,7 @@ async def test_a_member_is_not_ready_without_the_keys_until_their_holder_fails(
         keys(a).set("k", b"v")
         async with gossip_network.cluster("b", join="a") as b:
             await trio.sleep(20)
-            assert not b._driver.readiness.is_ready
+            assert not driver_of(b).features.readiness.is_ready
             assert "sent the expiring keys: 'a'" in caplog.text
             await gossip_network.crash("a")
             await b.wait_ready()
@@ -146,7 +149,7 @@ async def test_a_flush_waits_for_the_first_join(gossip_network: GossipNetwork) -
 @pytest.mark.long
 async def test_a_refused_member_cannot_flush(gossip_network: GossipNetwork) -> None:
     async with gossip_network.cluster("a") as a:
-        a._driver.readiness.set(Hold.REFUSED, "its key is wrong")
+        driver_of(a).features.readiness.set(Hold.REFUSED, "its key is wrong")
         keys(a).set("k", b"v")
         with pytest.raises(PeerUnreachableError):
             await keys(a).flush()

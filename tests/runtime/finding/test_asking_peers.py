@@ -3,6 +3,7 @@
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
+from tests.drivers import driver_of
 from trio_gossip import Config
 from trio_gossip._runtime.finding.refusals import ESTABLISHED, RefusalJudge
 from trio_gossip.services._finding.canvass import PEERS_ASKED
@@ -21,6 +22,6 @@ async def test_peers_that_say_no_do_not_make_a_member_ask_the_whole_cluster():
 async def test_a_member_abstains_only_if_the_question_names_a_seed(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         await b.wait_ready()
-        client = a._driver.rpc_client
+        client = driver_of(a).features.rpc_client
         assert await client.ask(b.local, ESTABLISHED, b"pods") == b"abstain"
         assert await client.ask(b.local, ESTABLISHED, b"") == b"yes"

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.drivers import driver_of
 from tests.runtime.finding.site import HOSTS, is_whole, until
 from trio_gossip import Key, KeyChangeError, Keyring
 
@@ -32,7 +33,7 @@ def start(request, site, monkeypatch, tmp_path):
 
 
 def keys_of(worker):
-    return worker.member._driver.transport.keyring.ids()
+    return driver_of(worker.member).transport.keyring.ids()
 
 
 async def start_cluster(start, *keys):

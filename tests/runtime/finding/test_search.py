@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from tests.runtime.finding.site import HOSTS, KEY, WRONG_KEY, is_whole, until
 from trio_gossip._model.failures import RefusalReason
 from trio_gossip.engine._anti_entropy.sessions import PushPullResponder
@@ -101,9 +102,9 @@ async def test_a_worker_on_loopback_is_found_only_from_its_own_host(site):
 async def test_the_port_of_a_failed_member_is_left_alone_once_a_stranger_has_it(site):
     (a,) = await site.start(ONE)
     await site.stop(await site.start(TWO, join=[ONE]), is_crash=True)
-    assert await until(a.member._driver.engine.lost_addresses)
+    assert await until(driver_of(a.member).engine.lost_addresses)
     await site.start(TWO, cluster="bank")
-    assert await until(lambda: not a.member._driver.engine.lost_addresses(), 10)
+    assert await until(lambda: not driver_of(a.member).engine.lost_addresses(), 10)
 
 
 @pytest.mark.long

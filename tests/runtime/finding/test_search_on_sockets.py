@@ -15,6 +15,7 @@ import pytest
 import trio
 
 from tests.cli.certificate_files import write_member
+from tests.drivers import driver_of
 from tests.tiers import last_in_ci
 from trio_gossip import JoinError, open_member
 from trio_gossip._model import seeds
@@ -120,9 +121,9 @@ async def test_members_with_certificates_find_each_other(start, hosts, tmp_path,
         return paths | {"tls_packets": packets}
 
     bank = await start("bank", hosts[0], cluster="bank", **tls("bank"))
-    stream = await bank._driver.transport.locator.connect(bank.local.address)
+    stream = await driver_of(bank).transport.locator.connect(bank.local.address)
     await stream.aclose()  # as if it had responded late
-    await until(lambda: bank._driver.transport.statistics().accept_faults)
+    await until(lambda: driver_of(bank).transport.statistics().accept_faults)
     await start("a", hosts[0], **tls("a"))
     assert names(await start("b", hosts[1], join=[hosts[0]], **tls("b"))) == ["a", "b"]
     assert [text for text in warnings(caplog) if "expire" not in text] == []
@@ -209,7 +210,7 @@ async def test_an_srv_record_without_a_target_leads_nowhere(start, monkeypatch, 
 
 async def test_a_signpost_may_be_released_before_it_has_served(hosts):
     async with open_member(bind=hosts[0], cluster="shop") as member:
-        transport = member._driver.transport
+        transport = driver_of(member).transport
         signpost = Signpost(transport, transport.locator)
         async with trio.open_nursery() as nursery:
             signpost.hold(range(18300, 18310), nursery)

@@ -4,6 +4,7 @@ from contextlib import nullcontext, suppress
 
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import ClusterStoppedError, current_job
 from trio_gossip._runtime.jobs.run import CURRENT_JOB
 
@@ -44,11 +45,11 @@ def start(nursery, method, *args, **options):
 
 
 def jobs_of(member):
-    return member._driver.jobs
+    return driver_of(member).features.jobs
 
 
 def readiness_of(member):
-    return member._driver.readiness
+    return driver_of(member).features.readiness
 
 
 def status(member):

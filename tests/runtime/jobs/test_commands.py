@@ -5,6 +5,7 @@ from datetime import datetime
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import JobFailedError, LocalProtocolError, current_job
 from trio_gossip._runtime.jobs.commands import TRIGGER
 
@@ -110,7 +111,7 @@ async def test_a_trigger_reports_what_went_wrong(gossip_network, three, nursery,
             report.handles[0].remove()
 
     if trouble == "refusal":
-        del three[0]._driver.rpc_server.by_name[TRIGGER]
+        del driver_of(three[0]).features.rpc_server.by_name[TRIGGER]
     nursery.start_soon(interfere)
     with pytest.raises(JobFailedError, match=message):
         await three[1].trigger_job("job")

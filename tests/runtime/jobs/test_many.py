@@ -8,6 +8,7 @@ import pytest
 import trio
 from cronsim import CronSim
 
+from tests.drivers import driver_of
 from trio_gossip import current_job
 from trio_gossip._runtime.jobs import calls, cron
 from trio_gossip._runtime.jobs.pace import KEEP_SECONDS, PLACES_MAX
@@ -37,7 +38,7 @@ def add_jobs(network, members, count, function=trio.lowlevel.checkpoint):
 
 
 def board_of(member):
-    return member._driver.jobs.board
+    return driver_of(member).features.jobs.board
 
 
 def announced(member):
@@ -109,7 +110,7 @@ async def test_a_job_that_waits_for_a_peer_gives_way_and_then_runs_first(gossip_
         assert announced(three[0]) == 2
         await gossip_network.run_for(KEEP_SECONDS)
         waiting = {job.spec.key for job in board_of(three[0]).running if job.is_busy}
-    three[0]._driver.jobs.wake()
+    driver_of(three[0]).features.jobs.wake()
     await gossip_network.run_for(1)
     assert len(waiting) == 4
     assert set(begun[:4]) == waiting
@@ -126,7 +127,7 @@ async def test_removed_jobs_leave_their_places(gossip_network, three):
         for handle in handles:
             handle.remove()
         await gossip_network.run_for(1)
-    assert three[0]._driver.jobs._lines[PeriodicDuty].value == 2
+    assert driver_of(three[0]).features.jobs._lines[PeriodicDuty].value == 2
 
 
 @pytest.mark.long

@@ -7,6 +7,7 @@ from itertools import pairwise
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from tests.runtime.jobs.counting import counted
 from trio_gossip import LocalProtocolError, current_job
 
@@ -129,7 +130,7 @@ async def test_leaving_lets_a_run_finish_within_drain_timeout(three, nursery, se
     await trio.sleep_until(11)
     await three[0].leave()
     assert report.finished == finished
-    assert not three[0]._driver.jobs.board.running
+    assert not driver_of(three[0]).features.jobs.board.running
     await trio.sleep_until(21)
     assert report.times == [10, 20]
 
@@ -405,7 +406,9 @@ async def test_a_member_that_turns_up_after_the_flush_of_records_is_no_cut_and_n
     async with gossip_network.clusters(*names) as (a, *_), gossip_network.clusters("c") as (c,):
         a.add_every("job", 1, trio.lowlevel.checkpoint, catch_up=60)
         await trio.sleep(7)
-        a._driver.draining.add_output("other", lambda: not other_flush.is_set(), other_flush.wait)
+        driver_of(a).features.draining.add_output(
+            "other", lambda: not other_flush.is_set(), other_flush.wait
+        )
         nursery.start_soon(a.leave)
         await trio.sleep(0.1)
         nursery.start_soon(c.join, ["a"])

@@ -5,6 +5,7 @@ from functools import partial
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from tests.runtime.finding import boots, histories
 from tests.runtime.jobs import rough
 from tests.runtime.jobs.ledger import JobLedger, Kind, let_clocks_drift
@@ -130,7 +131,7 @@ def test_a_deploy_that_cuts_off_a_migration_names_it_and_reports_no_repeat():
 async def test_the_clocks_of_a_history_drift_apart(gossip_network):
     let_clocks_drift(gossip_network)
     async with gossip_network.clusters("a", "b") as members:
-        one, other = (member._driver.jobs.board.wall_us for member in members)
+        one, other = (driver_of(member).features.jobs.board.wall_us for member in members)
         difference = one() - other()
         await gossip_network.run_for(2)
         assert abs(one() - other() - difference) > 1

@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from tests.runtime.jobs.probes import Probe
 from trio_gossip import LocalProtocolError, MemberState
 from trio_gossip._api.job_records import job_records
@@ -74,7 +75,7 @@ async def test_only_the_smaller_side_reports_its_wait_and_does_so_once(gossip_ne
             assert [is_troubled(member) for member in (a, b, c)] == [True, False, False]
             (record,) = job_records(a.jobs())
             assert advised_names(record["wait_reason"]) == ["b", "c"]
-            now = a._driver.jobs.board.wall_us() / 1e6
+            now = driver_of(a).features.jobs.board.wall_us() / 1e6
             assert 200 < record["wait_until"] - now < 300
             assert b.jobs()[0].wait_reason is None
         await gossip_network.run_for(30)
@@ -157,7 +158,7 @@ async def test_a_small_side_can_forget_members_that_it_has_not_suspected_yet(gos
         for _ in range(6):
             await gossip_network.run_for(10)
             assert not any(map(is_troubled, (first, second, third)))
-            assert first._driver.jobs.board.hosts.side is not Side.WAITING
+            assert driver_of(first).features.jobs.board.hosts.side is not Side.WAITING
             (runner,) = runners(first)
             assert runner in names[:3]
 

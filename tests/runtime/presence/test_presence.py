@@ -6,6 +6,7 @@ from contextlib import ExitStack
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import LocalProtocolError, MemberFailed, Present
 from trio_gossip.services._presence import tables
 from trio_gossip.services._presence.service import Presence
@@ -24,7 +25,7 @@ def enter_many(stack, cluster, room, count):
 
 
 def is_idle(cluster):
-    service = cluster._driver.presence._service
+    service = driver_of(cluster).features.presence._service
     return not (service._sessions or service._replicas) and service._deadline == float("inf")
 
 

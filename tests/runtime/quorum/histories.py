@@ -20,6 +20,7 @@ from itertools import count, permutations, product
 
 import trio
 
+from tests.drivers import driver_of
 from tests.runtime.finding.site import until
 from tests.runtime.quorum.promises import BLINK, STOPS_WITHIN, Judge, Worker
 from trio_gossip import Config, GossipError, open_member
@@ -126,7 +127,7 @@ class History(Judge):
                 if self.judge_readiness(worker):
                     self.nursery.start_soon(self.greet, worker)
 
-            member._driver.readiness.listeners.append(readiness_changed)
+            driver_of(member).features.readiness.listeners.append(readiness_changed)
             readiness_changed()
             member.add_singleton("mailer", self.run_singleton, worker)
             await self.record_failures(worker)

@@ -1,8 +1,8 @@
 """One bug for each rule of the setting ``quorum``, to show that the histories notice it."""
 
 from trio_gossip._runtime import quorum
-from trio_gossip._runtime.driver import Driver
 from trio_gossip._runtime.expiring.maps import ExpiringMaps
+from trio_gossip._runtime.features import Features
 from trio_gossip._runtime.jobs.runners import Runners
 from trio_gossip._runtime.readiness import Hold, Readiness
 from trio_gossip._runtime.rpc.client import RpcClient
@@ -22,7 +22,7 @@ def lease_not_read_from_the_clock(patch):
 
 
 def no_catch_up(patch):
-    patch.setattr(Driver, "_catch_up", lambda *_: None)
+    patch.setattr(Features, "_catch_up", lambda *_: None)
 
 
 def siblings_vouch(patch):

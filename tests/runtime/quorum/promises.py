@@ -21,6 +21,7 @@ from enum import Enum
 import attrs
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import MemberFailed
 
 STOPS_WITHIN = 3.05
@@ -143,7 +144,7 @@ class Judge:
                 worker.is_hit = False
             return True
 
-        text = f"{worker} is unready: {worker.member._driver.readiness.cause}"
+        text = f"{worker} is unready: {driver_of(worker.member).features.readiness.cause}"
         if worker.is_hit:
             self.note(text)
         elif self.is_referee_away:
@@ -186,7 +187,7 @@ class Judge:
         lapsed = [
             each
             for each in self.workers
-            if each.member is not None and not each.member._driver.readiness.has_lease()
+            if each.member is not None and not driver_of(each.member).features.readiness.has_lease()
         ]
         if serving and lapsed:
             common = set.intersection(*(each.shared_keys for each in serving))

@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import open_member
 
 REFEREE = "10.0.0.1"
@@ -27,7 +28,7 @@ async def split_and_heal(network, referee, others):
         tokens.set("during", b"1")
         assert await tokens.flush() == ()
         await network.run_for(5)
-        readiness = referee._driver.readiness
+        readiness = driver_of(referee).features.readiness
         causes = set()
         readiness.listeners.append(lambda: causes.add(readiness.cause))
     for member in others:

@@ -5,6 +5,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import PeerUnreachableError, QuestionRefusedError, open_member, start_member
 
 HOSTS = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
@@ -104,7 +105,9 @@ async def test_a_referee_serves_within_seconds_and_through_the_healing(gossip_ne
         tokens(referee).set("first", b"v")
         await gossip_network.run_for(2)
         readiness = []
-        referee._driver.readiness.listeners.append(lambda: readiness.append(referee.is_ready))
+        driver_of(referee).features.readiness.listeners.append(
+            lambda: readiness.append(referee.is_ready)
+        )
         gossip_network.partition(HOSTS[:1], HOSTS[1:2])
         tokens(referee).set("k", b"v")
         assert await tokens(referee).flush(timeout=10) == ()
@@ -227,7 +230,7 @@ async def test_the_clock_ends_a_lease_even_if_its_timer_is_late(gossip_network, 
         tokens(far).set("first", b"v")
         await tokens(far).flush()
         with monkeypatch.context() as patch:
-            patch.setattr(far._driver.readiness, "set", lambda hold, cause: None)
+            patch.setattr(driver_of(far).features.readiness, "set", lambda hold, cause: None)
             gossip_network.pause(members["a0"])
             tokens(far).set("k", b"v")
             with pytest.raises(PeerUnreachableError, match="no quorum"):

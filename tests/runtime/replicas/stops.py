@@ -9,6 +9,7 @@ from itertools import count
 
 import trio
 
+from tests.drivers import driver_of
 from tests.runtime.replicas.losses import REPORTS, Account
 from trio_gossip import GossipError, open_member
 from trio_gossip.testing import GossipNetwork
@@ -174,7 +175,7 @@ class Stops:
         account.began = self.network.now
         account.is_cut = stop.how == "skip all"
         account.is_rushed = stop.how == "skip all" and stop.cut_after < DRAIN_SECONDS / 2
-        draining = holder.member._driver.draining
+        draining = driver_of(holder.member).features.draining
         async with trio.open_nursery() as nursery:
             if stop.how == "sigterm":
                 nursery.start_soon(self.network.terminate, name)

@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from tests.runtime.replicas.deployment import deploy, replica_warnings
 from tests.runtime.replicas.losses import Excuse, false_reports, lost_writes, unreported_losses
 from tests.runtime.replicas.stops import Stop, Stops
@@ -25,7 +26,7 @@ def risks(caplog):
 
 
 def add_hanging_work(process):
-    process.cluster._driver.draining.add_intake("chores", lambda: 1)
+    driver_of(process.cluster).features.draining.add_intake("chores", lambda: 1)
 
 
 async def begin_leave(process):
@@ -127,7 +128,7 @@ async def test_an_heir_in_doubt_does_not_count(gossip_network, caplog, fault):
             gossip_network.pause("b")
             await site.until(lambda: a.cluster.member("b").state.name == "SUSPECT")
         assert a.cluster.member("b").is_active
-        a.cluster._driver.draining.cut_short(outputs=True)
+        driver_of(a.cluster).features.draining.cut_short(outputs=True)
         await site.until(lambda: risks(caplog))
 
 
@@ -155,7 +156,7 @@ async def test_a_rejoin_calls_the_drain_off_and_forgets_its_heir(gossip_network,
 
         await begin_leave(a)
         await trio.sleep(1)
-        a.cluster._driver.draining.cut_short(outputs=True)
+        driver_of(a.cluster).features.draining.cut_short(outputs=True)
         await site.until(lambda: risks(caplog))
 
 
@@ -174,7 +175,7 @@ def test_a_last_save_counts_although_the_search_for_an_heir_is_cut_off(caplog):
 async def test_a_replica_that_has_finished_its_flush_warns_only_once(gossip_network, caplog):
     async with deploy(gossip_network) as site:
         (a,) = await site.holders("a")
-        a.cluster._driver.draining.add_output("chores", lambda: 1, trio.sleep_forever)
+        driver_of(a.cluster).features.draining.add_output("chores", lambda: 1, trio.sleep_forever)
         await a.cluster.leave()
         assert "cut off unfinished work (chores: 1)" in caplog.text
         assert replica_warnings(caplog) == [

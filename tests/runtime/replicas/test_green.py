@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from tests.api.scraping import troubles
+from tests.drivers import driver_of
 from tests.spans import record_spans
 from trio_gossip import GossipError, open_member
 from trio_gossip._api.status import read_status
@@ -90,7 +91,7 @@ async def test_a_dial_that_a_replica_gives_up_is_not_hanging(gossip_network, nam
     async with gossip_network.clusters("a", "b") as (a, _):
         gossip_network.partition(["a"], ["b"])
         await try_call(a, "b", name, timeout=0.1)
-        assert a._driver.rpc_client.is_dial_hanging("b") == is_avoided
+        assert driver_of(a).features.rpc_client.is_dial_hanging("b") == is_avoided
 
 
 async def test_the_page_lists_the_topic_of_a_replica_only_while_it_fails(
@@ -103,7 +104,9 @@ async def test_the_page_lists_the_topic_of_a_replica_only_while_it_fails(
             assert record["more_topics"] == 0
 
             failure = FailingTopic(NAME, "unreachable", "b")
-            monkeypatch.setattr(type(a._driver.topics.hub), "failing_topics", lambda _: [failure])
+            monkeypatch.setattr(
+                type(driver_of(a).features.topics.hub), "failing_topics", lambda _: [failure]
+            )
             assert [topic["name"] for topic in data_record(read_status(a))["topics"]] == [
                 NAME,
                 "news",

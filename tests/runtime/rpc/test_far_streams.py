@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from tests.slow_lines import slow_lines
 from trio_gossip.services._rpc import window
 from trio_gossip.services._rpc.window import STREAM_WINDOW_BYTES, WINDOW_BYTES_MAX
@@ -21,7 +22,7 @@ class Pair:
     def __init__(self, reader, server):
         self.reader = reader
         self.server = server
-        self.budget = reader._driver.rpc_server.window_budget
+        self.budget = driver_of(reader).features.rpc_server.window_budget
         self.unread_bytes = 0
         server.answers("items")(self._items)
         server.answers("bytes")(self._bytes)

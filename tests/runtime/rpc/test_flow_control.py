@@ -5,6 +5,7 @@ import tracemalloc
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip.services._rpc import caller
 
 pytestmark = pytest.mark.long
@@ -63,7 +64,7 @@ async def test_large_responses_are_not_produced_faster_than_they_are_sent(member
     async def read(question):
         if seconds:
             await trio.sleep(seconds)
-        unsent.append(sum(each.backlog for each in b._driver.rpc_server.connections))
+        unsent.append(sum(each.backlog for each in driver_of(b).features.rpc_server.connections))
         return bytes(LARGE)
 
     assert await gather(100, lambda: a.ask_any("name=b", "read", wait=True)) == [LARGE] * 100

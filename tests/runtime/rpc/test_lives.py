@@ -7,6 +7,7 @@ from itertools import count
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import (
     LocalProtocolError,
     MemberFailed,
@@ -115,7 +116,9 @@ async def test_a_call_that_waited_for_a_slot_has_not_begun(gossip_network, membe
         nursery.start_soon(c.ask, "b", "sleep", b"5")
     await trio.sleep(0.1)
     errors = []
-    a._driver.rpc_client.start_call(a.member("b"), "sleep", b"", errors.append, lambda: True)
+    driver_of(a).features.rpc_client.start_call(
+        a.member("b"), "sleep", b"", errors.append, lambda: True
+    )
     await trio.sleep(0.1)
     nursery.cancel_scope.cancel()
     await gossip_network.crash("b")
@@ -130,7 +133,9 @@ async def test_draining_refuses_the_calls_that_wait_for_a_slot(members, nursery)
         nursery.start_soon(a.ask, "b", "sleep", b"5")
     await trio.sleep(0.1)
     errors = []
-    a._driver.rpc_client.start_call(a.member("b"), "sleep", b"", errors.append, lambda: True)
+    driver_of(a).features.rpc_client.start_call(
+        a.member("b"), "sleep", b"", errors.append, lambda: True
+    )
     await trio.sleep(0.1)
     nursery.start_soon(b.leave)
     await trio.sleep(0.01)
@@ -148,7 +153,7 @@ async def test_a_drain_ends_when_the_reader_of_a_long_response_is_gone(gossip_ne
             gossip_network.pause("a")
             return bytes(5_000_000)
 
-        a._driver.rpc_client.start_call(a.member("b"), "long", b"", lambda _: None)
+        driver_of(a).features.rpc_client.start_call(a.member("b"), "long", b"", lambda _: None)
         await trio.sleep(0.1)
         nursery.start_soon(later, 0.5, gossip_network.crash, "a")
         began = gossip_network.now
@@ -252,7 +257,7 @@ async def test_a_handler_that_ignores_cancellation_keeps_only_its_own_slot(gossi
     a, b, c = members
     register_stubborn(b)
     for payload in (b"shield", b"", b"", b""):
-        start_call = a._driver.rpc_client.start_call
+        start_call = driver_of(a).features.rpc_client.start_call
         start_call(a.member("b"), "stubborn", payload, lambda _: None, lambda: True)
     await trio.sleep(0.1)
     await gossip_network.crash(a)
@@ -265,10 +270,12 @@ async def test_a_shielded_handler_does_not_keep_a_dead_connection_open(members):
     a, b, _ = members
     register_stubborn(b)
     results = []
-    a._driver.rpc_client.start_call(a.member("b"), "stubborn", b"shield", results.append)
+    driver_of(a).features.rpc_client.start_call(
+        a.member("b"), "stubborn", b"shield", results.append
+    )
     await trio.sleep(0.1)
     accusation = MemberFailed(b.member("a"), 0, Reason.ANNOUNCED)  # a false one
-    b._driver.rpc_server.member_changed(accusation)
+    driver_of(b).features.rpc_server.member_changed(accusation)
     await trio.sleep(0.1)
     assert [type(each) for each in results] == [PeerUnreachableError]
     assert await a.ask("b", "sleep") == b"b"
@@ -306,9 +313,11 @@ async def test_a_caller_that_left_and_froze_loses_its_slots(gossip_network, memb
         gossip_network.pause(a)
         return True
 
-    a._driver.rpc_client.start_call(a.member("b"), "sleep", bytes(5_000_000), print, freeze)
+    driver_of(a).features.rpc_client.start_call(
+        a.member("b"), "sleep", bytes(5_000_000), print, freeze
+    )
     await trio.sleep(1)
-    handler = b._driver.rpc_server.by_name["sleep"]
+    handler = driver_of(b).features.rpc_server.by_name["sleep"]
     assert handler.free == 1
     await trio.sleep(1.5 * b.config.floor_stalled)
     assert handler.free == 2

@@ -6,6 +6,7 @@ from functools import partial
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import Call, GossipError
 from trio_gossip.services._rpc.figures import call_table
 
@@ -146,7 +147,7 @@ async def test_a_call_that_waits_for_an_owner_is_unanswered_once(gossip_network)
     async with gossip_network.clusters("web", "a") as (web, a):
         a.answers("work")(echo)
         await hire(gossip_network, a)
-        a._driver.rpc_server.is_catching_up = True
+        driver_of(a).features.rpc_server.is_catching_up = True
         await give_up_after(2, partial(web.ask_owner, "key", "work", tag=WORKER))
         assert totals(web).outcomes["refused"] > 3
         assert totals(web).unanswered == 1

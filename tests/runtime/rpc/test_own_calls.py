@@ -5,6 +5,7 @@ from functools import partial
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import QuestionRefusedError
 
 TAG = "role=worker"
@@ -47,7 +48,7 @@ async def test_its_own_calls_are_served_when_all_members_drain(members, kind):
     a, b = members
     call = calls_of(a)[kind]
     for each in members:
-        await each._driver.draining.finish_work()
+        await driver_of(each).features.draining.finish_work()
     with trio.fail_after(DRAIN):
         assert [await call() for _ in range(3)] == [b"a"] * 3
     with pytest.raises(QuestionRefusedError, match="it is leaving"):
@@ -59,7 +60,7 @@ async def test_its_own_calls_are_served_when_all_members_drain(members, kind):
 async def test_it_prefers_a_member_that_stays(members, kind):
     a, _ = members
     call = calls_of(a)[kind]
-    await a._driver.draining.finish_work()
+    await driver_of(a).features.draining.finish_work()
     assert [await call() for _ in range(6)] == [b"b"] * 6
 
 
@@ -110,5 +111,5 @@ async def test_calls_that_keep_coming_do_not_prolong_the_drain(members, nursery,
         nursery.start_soon(keep_calling)
         await trio.sleep(0.1)
     with trio.fail_after(1):
-        await a._driver.draining.finish_work()
+        await driver_of(a).features.draining.finish_work()
     nursery.cancel_scope.cancel()

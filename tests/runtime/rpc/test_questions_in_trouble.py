@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import AnswerError, LocalProtocolError, PeerUnreachableError, QuestionRefusedError
 from trio_gossip.codec import NativeCodec
 from trio_gossip.codec import messages as wire
@@ -245,7 +246,7 @@ async def test_bogus_responses_are_not_delivered_and_a_violation_fails_the_call(
         await stream.send_all(CODEC.encode_frame(wire.Answer(1, 0, b"", 1 << 31)))
         await trio.sleep_forever()
 
-    monkeypatch.setattr(b._driver.rpc_server, "serve", serve_bogus_responses)
+    monkeypatch.setattr(driver_of(b).features.rpc_server, "serve", serve_bogus_responses)
     with trio.move_on_after(1):
         await a.ask("b", "echo", b"1")
     with pytest.raises(PeerUnreachableError, match="violated the protocol"):

@@ -7,6 +7,7 @@ from functools import partial
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from tests.runtime.finding.site import until
 from trio_gossip import ClusterStoppedError, QuestionRefusedError, open_member
 from trio_gossip._runtime.readiness import Hold
@@ -26,7 +27,7 @@ def serve(*members, limit=1000):
 
 
 def hold(member, cause="a test says so"):
-    member._driver.readiness.set(Hold.UNRESPONSIVE, cause)
+    driver_of(member).features.readiness.set(Hold.UNRESPONSIVE, cause)
 
 
 @pytest.fixture
@@ -115,7 +116,7 @@ async def test_a_call_that_waits_for_a_missing_handler_ends_when_a_worker_is_rea
     async with trio.open_nursery() as calls:
         for _ in range(3):
             calls.start_soon(partial(web.ask_any, WORKER, "work", b"3", wait=True))
-        assert await until(lambda: web._driver.rpc_client.queued, 1)
+        assert await until(lambda: driver_of(web).features.rpc_client.queued, 1)
         async with gossip_network.cluster("bare", join="web", tags=WORKER) as bare:
             hold(a)
             hold(b)
@@ -130,7 +131,7 @@ def count_waits_for_handler(caller, workers, serving):
     if any(worker.is_ready for worker in serving):
         return 0
     without_handler = {worker.local.name for worker in workers if worker not in serving}
-    queued = caller._driver.rpc_client.queued
+    queued = driver_of(caller).features.rpc_client.queued
     return sum(1 for call in queued if without_handler - call._unable)
 
 

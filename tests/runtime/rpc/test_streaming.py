@@ -7,6 +7,7 @@ from itertools import count, islice
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from tests.spans import record_spans
 from tests.tiers import first_quick
 from trio_gossip import (
@@ -159,7 +160,7 @@ async def test_a_paused_generator_may_hold_a_nursery_and_a_deadline(gossip_netwo
 @pytest.mark.parametrize("is_stream", [True, False])
 async def test_a_handler_that_is_registered_late_is_checked_for_its_kind(gossip_network, is_stream):
     async with gossip_network.cluster("a") as a:
-        with a._driver.rpc_server.starting():
+        with driver_of(a).features.rpc_server.starting():
             async with a.stream("a", "count") as items:
                 await trio.sleep(1)
                 serve(a, 2) if is_stream else a.answers("count")(trio.sleep)

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import open_member
 from trio_gossip._runtime.store import writer
 from trio_gossip._runtime.store.opening import check_store  # noqa: F401 - loaded before the forks
@@ -39,7 +40,7 @@ async def write(path, name, first, pipe):
         for number in itertools.count(first):
             cluster.shared.set(f"{name}/{number % KEYS}", value_of(number))
             if number == first + KEYS:
-                await cluster._driver.store.flush()
+                await driver_of(cluster).features.store.flush()
             elif number > first + KEYS:
                 os.write(pipe, name.encode())
             await trio.lowlevel.checkpoint()

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from tests.runtime.state_holds import counter, fill, watch_holds
 from tests.runtime.stopping import stop
 from trio_gossip import ConfigError, open_member
@@ -118,7 +119,7 @@ async def test_a_restart_with_a_current_file_fetches_nothing_and_holds_nobody(go
         b = await gossip_network.restart("b")
         assert b.is_ready
         assert (holds, counter(b, "state_exchanged")) == ([], 0)
-        assert b._driver.store.backlog.added == 0
+        assert driver_of(b).features.store.backlog.added == 0
 
 
 @pytest.mark.long
@@ -272,7 +273,7 @@ async def test_a_disk_that_hangs_is_reported_and_does_not_keep_the_member(
     gossip_network, monkeypatch, caplog
 ):
     async with gossip_network.clusters("a", store=STORE) as (a,):
-        WriterTask.stop(a._driver.store._loop)
+        WriterTask.stop(driver_of(a).features.store._loop)
         a.shared.set("key", b"1")
         await trio.sleep(keeper.HUNG_SECONDS + 1)
         assert "does not respond" in a.trouble()[1]

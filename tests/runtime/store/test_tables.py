@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from tests.runtime.state_holds import counter
 from tests.runtime.store.files import read_all
 from tests.runtime.store.scripted_keeper import write_to
@@ -82,7 +83,9 @@ async def test_a_member_that_stops_before_it_has_judged_its_file_saves_no_lineag
         lock = gossip_network.lock_store("a")
         async with start(gossip_network, join="b") as a:
             await trio.sleep(1)
-            a._driver.store.on_read = lambda: False  # as while too many commands are in progress
+            driver_of(a).features.store.on_read = lambda: (
+                False
+            )  # as while too many commands are in progress
             lock.end()
             await a.leave()
             await trio.sleep(1)

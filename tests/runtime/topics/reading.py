@@ -2,6 +2,7 @@
 
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import Gap
 
 
@@ -15,7 +16,7 @@ async def read(messages, seconds=2.0):
 
 
 def break_streams(cluster):
-    for reader in cluster._driver.topics.load().publisher.readers.values():
+    for reader in driver_of(cluster).features.topics.load().publisher.readers.values():
         reader.close()
 
 

@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from tests.contrib.worker import lose_hints
+from tests.drivers import driver_of
 from tests.runtime.topics.reading import break_streams, counters, read
 from trio_gossip import Gap
 from trio_gossip._runtime.topics.flush import TopicFlush
@@ -70,7 +71,7 @@ async def test_a_process_that_may_have_published_after_a_flush_causes_a_gap(goss
             elif how == "is reset":  # its host may have dropped what it had not sent yet
                 await gossip_network.crash(a)
             else:  # as when it has declared the subscriber failed
-                a._driver.topics.hub.publisher.disconnect("b")
+                driver_of(a).features.topics.hub.publisher.disconnect("b")
                 a.publish("t", b"2")
                 await end_process(gossip_network, a)
             assert await read(messages, 30) == [b"1", GONE]
@@ -226,7 +227,7 @@ async def test_a_flush_does_not_name_a_member_that_has_left_since_its_gap(
 ):
     async with outrun_subscriber(gossip_network, monkeypatch) as (a, b):
         await trio.sleep(5)
-        gaps = a._driver.topics.hub.publisher.gaps
+        gaps = driver_of(a).features.topics.hub.publisher.gaps
         assert list(gaps) == ["b"]
         await b.leave()
         await trio.sleep(1)
@@ -241,5 +242,5 @@ async def test_a_flush_names_a_subscriber_that_cannot_connect_to_get_its_gap(
     async with outrun_subscriber(gossip_network, monkeypatch) as (a, b):
         gossip_network.pause(b)
         assert await a.flush_topics() == ("b",)
-        assert a._driver.topics.hub.publisher.log.size == 0
+        assert driver_of(a).features.topics.hub.publisher.log.size == 0
         gossip_network.resume(b)

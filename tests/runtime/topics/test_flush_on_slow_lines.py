@@ -7,6 +7,7 @@ import attrs
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from tests.runtime.topics.reading import counters, read
 from tests.slow_lines import slow_lines
 from trio_gossip import Config, Keyring
@@ -50,7 +51,7 @@ def publish(cluster, count=300, size=1000):
 
 
 def drop_confirmations(cluster):
-    cluster._driver.topics.hub.publisher.readers["b"].on_record = lambda *record: None
+    driver_of(cluster).features.topics.hub.publisher.readers["b"].on_record = lambda *record: None
 
 
 @pytest.mark.parametrize("has_keys", [False, True])
@@ -96,7 +97,7 @@ async def test_a_backlog_that_has_outlasted_the_log_is_waited_for(pair, method):
     async with pair(mbit=0.1, buffer_bytes=2**15, drain_timeout=30) as (a, b, _):
         publish(a, 1, 2**20)
         await trio.sleep(LOG_SECONDS + 11)
-        assert not a._driver.topics.log_bytes
+        assert not driver_of(a).features.topics.log_bytes
         await getattr(a, method)()
         assert counters(b)["topic_delivered"] == 1
 
@@ -142,7 +143,7 @@ async def test_acks_do_not_keep_a_flush_waiting_on_a_dead_connection(pair, count
 
 async def test_a_flush_gives_up_on_a_stuck_connection_in_spite_of_acks(pair):
     async with pair() as (a, _, _):
-        a._driver.topics.hub.publisher.readers["b"].tcp_status = lambda: STUCK
+        driver_of(a).features.topics.hub.publisher.readers["b"].tcp_status = lambda: STUCK
         publish(a, 1, 2**20)
         began = trio.current_time()
         assert await a.flush_topics() == ("b",)

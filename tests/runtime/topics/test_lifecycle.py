@@ -6,6 +6,7 @@ import gc
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from tests.runtime.topics.reading import counters, read
 from trio_gossip import Gap, LocalProtocolError
 from trio_gossip._runtime import driver
@@ -88,7 +89,7 @@ async def test_a_drain_waits_briefly_for_a_paused_subscriber_and_not_for_others(
                 if publisher is a:
                     gossip_network.pause("b")
                 began = trio.current_time()
-                await publisher._driver.draining.drain()
+                await driver_of(publisher).features.draining.drain()
                 assert trio.current_time() - began < most
             gossip_network.resume("b")
             assert await read(messages, 0.1) == [b"last"] * 2
@@ -115,7 +116,7 @@ async def test_a_member_without_the_capability_gets_no_connection_until_it_has_i
         with new.subscribe("t", gaps=True) as messages:
             async with gossip_network.cluster("old", join="new") as old:
                 await trio.sleep(1)
-                assert old._driver.topics.hub is None
+                assert driver_of(old).features.topics.hub is None
                 monkeypatch.undo()
                 updated = await gossip_network.restart("old")
                 updated.publish("t", b"updated")
@@ -127,7 +128,7 @@ async def test_a_member_that_uses_no_topics_does_not_load_the_service(gossip_net
     async with gossip_network.clusters("a", "b") as (a, b):
         a.publish("t", b"nobody listens")
         await a.leave()
-        assert b._driver.topics.hub is None
+        assert driver_of(b).features.topics.hub is None
 
 
 async def test_a_garbage_collected_subscription_is_closed(gossip_network):
@@ -135,7 +136,7 @@ async def test_a_garbage_collected_subscription_is_closed(gossip_network):
         a.subscribe("t")
         gc.collect(0)
         await trio.sleep(0.01)
-        assert not a._driver.topics.hub.subscriber.by_topic
+        assert not driver_of(a).features.topics.hub.subscriber.by_topic
 
 
 async def test_bad_input_raises_and_leaves_nothing_behind(gossip_network):
@@ -153,7 +154,7 @@ async def test_bad_input_raises_and_leaves_nothing_behind(gossip_network):
             a.publish("t", bytes(2**20 + 1))
         with pytest.raises(LocalProtocolError, match="limit"):
             a.subscribe("t", limit=0)
-        assert not a._driver.topics.hub.subscriber.by_topic
+        assert not driver_of(a).features.topics.hub.subscriber.by_topic
     with pytest.raises(LocalProtocolError, match="has stopped"):
         a.publish("t", b"")
 

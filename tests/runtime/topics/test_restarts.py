@@ -5,6 +5,7 @@ from unittest.mock import Mock
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from tests.runtime.topics.reading import read
 from trio_gossip import Gap
 from trio_gossip.codec import NativeCodec
@@ -39,7 +40,7 @@ async def test_a_restart_after_a_drain_yields_no_gap_even_without_a_leave(gossip
         gossip_network.set_faults(latency=latency)
         with b.subscribe("t", gaps=True) as messages:
             a.publish("t", b"old")
-            await a._driver.draining.drain()
+            await driver_of(a).features.draining.drain()
             a = await gossip_network.restart("a")
             a.publish("t", b"new")
             assert await read(messages, 15) == [b"old", b"new"]

@@ -9,6 +9,7 @@ import pytest
 import trio
 from trio.testing import memory_stream_pair, wait_all_tasks_blocked
 
+from tests.drivers import driver_of
 from tests.runtime.rpc.hosts import LoneHost, client_of
 from tests.runtime.test_large_payloads import HERE, SECURITY
 from trio_gossip import open_member
@@ -51,7 +52,7 @@ async def test_the_status_is_known_until_the_connection_closes(security, tmp_pat
         with b.subscribe("t") as messages:
             a.publish("t", b"1")
             await anext(messages)
-            reader = a._driver.topics.hub.publisher.readers["b"]
+            reader = driver_of(a).features.topics.hub.publisher.readers["b"]
             assert not reader.tcp_status().is_stuck
     assert reader.tcp_status() is None
 

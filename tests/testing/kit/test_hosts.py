@@ -7,6 +7,7 @@ from functools import partial
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import open_member
 from trio_gossip._model.addresses import Address
 from trio_gossip.testing import AsyncioNetwork, GossipNetwork
@@ -113,7 +114,7 @@ async def test_a_name_fails_to_resolve_on_one_host_for_a_while(gossip_network, t
     async with gossip_network.clusters("a", "b") as members:
         gossip_network.set_name("web", "a", "b")
         resolve_on_a, resolve_on_b = (
-            partial(each._driver.transport.resolve, Address("web", 1)) for each in members
+            partial(driver_of(each).transport.resolve, Address("web", 1)) for each in members
         )
         with gossip_network.unresolvable("web", temporary=temporary, source="a"):
             with pytest.raises(socket.gaierror) as caught:

@@ -10,6 +10,7 @@ import pytest
 import trio
 
 import trio_gossip
+from tests.drivers import driver_of
 from trio_gossip.testing.kit import trio_tasks
 
 
@@ -156,7 +157,7 @@ async def test_a_thread_that_ends_during_a_pause_releases_the_clock(gossip_netwo
 
 async def test_the_kit_replaces_no_method_of_a_member(gossip_network):
     async with gossip_network.clusters("a") as (a,):
-        driver = a._driver
-        for part in (a, driver, driver.ownership, *driver.features):
+        driver = driver_of(a)
+        for part in (a, driver, driver.features.ownership, *driver.features):
             methods = {name for name in dir(type(part)) if callable(getattr(type(part), name))}
             assert methods.isdisjoint(getattr(part, "__dict__", ())), part

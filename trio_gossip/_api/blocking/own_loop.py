@@ -169,7 +169,7 @@ def _freeze_error(method: str, awaitable_way: str) -> RuntimeError:
 
 def _handler_in_loop(driver: Driver, name: str) -> Handler | None:
     """Return this member's handler of a name, unless it has none or runs it in a thread."""
-    handler = driver.rpc_server.by_name.get(name)
+    handler = driver.features.rpc_server.by_name.get(name)
     if handler is not None and isinstance(handler.call, LoopFunction):
         return handler
     return None
@@ -186,7 +186,7 @@ def _check_attempt(driver: Driver, attempt: Attempt) -> None:
     handler = _handler_in_loop(driver, attempt.name)
     if handler is None or handler.is_stream:  # the member refuses `ask` for a handler that yields
         return
-    server = driver.rpc_server
+    server = driver.features.rpc_server
     lacks_data = server.is_catching_up or not server.has_lease()
     if (attempt.is_for_owner and lacks_data) or (attempt.has_choice and not server.is_ready):
         raise QuestionRefusedError(f"{attempt.member} is not ready", reason="not ready")
@@ -206,6 +206,6 @@ def _awaits_only_loop(driver: Driver, reading: _Reading) -> bool:
     # A handler without any call has not accepted this one, whose refusal may be on its way.
     return any(
         call.handler is handler
-        for connection in driver.rpc_server.connections
+        for connection in driver.features.rpc_server.connections
         for call in connection.calls.values()
     )

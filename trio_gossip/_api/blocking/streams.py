@@ -131,7 +131,7 @@ class StreamsProxy(CallsProxy):
         call, ask = self._inside._prepare_stream(method, target, name, *args)
         driver = self._inside._driver
         inlet = self._inside._new_inlet(self._thread.soon_if_running)
-        awaited_members = partial(driver.rpc_client.members_asked_for, inlet)
+        awaited_members = partial(driver.features.rpc_client.members_asked_for, inlet)
         backend = self._backend.for_reading(method, call.name if call else name, awaited_members)
         task = self._thread.start(receive_items, inlet, ask)
         # The member may stop before the task starts. Otherwise the inlet keeps its outcome.

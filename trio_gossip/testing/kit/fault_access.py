@@ -85,7 +85,7 @@ class FaultAccess:
     def why_unready(self, name: str) -> str | None:
         """Return why a member is not ready, or None."""
         cluster = self._cluster(name)
-        return None if cluster.is_ready else str(cluster._driver.readiness.cause)
+        return None if cluster.is_ready else str(cluster._driver.features.readiness.cause)
 
     def mismatch(self, observer: str, subject: str) -> str | None:
         """Return how one member's view of another is out of date, or None."""

@@ -1,0 +1,277 @@
+"""The assembly of a member's features, and the dispatch of what the driver tells them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+import trio
+
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.events import (
+    ContactLost,
+    ContactRegained,
+    MemberEvent,
+)
+from trio_gossip._runtime.confirm import Confirmer
+from trio_gossip._runtime.drain import Draining, InFlight
+from trio_gossip._runtime.expiring.maps import ExpiringMaps
+from trio_gossip._runtime.history import History
+from trio_gossip._runtime.host import DriverHost, Feature
+from trio_gossip._runtime.jobs.added import AddedJobs
+from trio_gossip._runtime.jobs.commands import JobCommands
+from trio_gossip._runtime.jobs.drain import JobsDrain
+from trio_gossip._runtime.jobs.ownership import Ownership
+from trio_gossip._runtime.jobs.runners import Runners
+from trio_gossip._runtime.journal import Journal
+from trio_gossip._runtime.low_memory import LowMemoryWarning
+from trio_gossip._runtime.messages.broadcasts import DrainBroadcasts
+from trio_gossip._runtime.messages.posting import PostedMessages
+from trio_gossip._runtime.messages.receiver import MessageReceiver, is_marked
+from trio_gossip._runtime.messages.sender import MessageSender
+from trio_gossip._runtime.name_hold import NameHold
+from trio_gossip._runtime.presence import LocalPresence
+from trio_gossip._runtime.quorum import Quorum
+from trio_gossip._runtime.readiness import Readiness
+from trio_gossip._runtime.renewal import Renewal
+from trio_gossip._runtime.rpc.client import RpcClient
+from trio_gossip._runtime.rpc.server import RpcServer
+from trio_gossip._runtime.state.drain import DrainWrites
+from trio_gossip._runtime.state.hold import StateHold
+from trio_gossip._runtime.state.watch import StateChangesRegistry
+from trio_gossip._runtime.streams import StreamTasks
+from trio_gossip._runtime.subscription import Subscriptions
+from trio_gossip._runtime.syncs import serve_syncs
+from trio_gossip._runtime.topics.gateway import Topics
+from trio_gossip._runtime.unread import UnreadMessages
+from trio_gossip._runtime.wall_clock import WallClock
+from trio_gossip.codec._services import (
+    EXPIRING_SERVICE,
+    RELEASE,
+    RELEASE_SHIFT,
+    SYNC_SERVICE,
+    TOPICS_SERVICE,
+)
+from trio_gossip.engine.outputs import (
+    HandOver,
+)
+from trio_gossip.services._hints.service import Hints
+from trio_gossip.services._keys.service import Keys
+from trio_gossip.services._quorum.survey import Survey
+from trio_gossip.services._state.service import State
+
+if TYPE_CHECKING:
+    from trio_gossip._model.events import Event
+    from trio_gossip._model.members import Member
+    from trio_gossip._runtime.store.keeper import Keeper
+    from trio_gossip.engine._service import Service
+    from trio_gossip.services._state.records import Record, Scope, Slot
+
+
+class Features:
+    """All features of one member. Each is created after those that it needs.
+
+    The order of creation is also the order in which a drain closes the features. Iteration yields
+    them in the order in which they learn of each event.
+
+    Args:
+        host: The driver, which has no engine yet.
+        wall: The member's wall clock.
+    """
+
+    def __init__(self, host: DriverHost, wall: WallClock) -> None:
+        config = host.config
+        self._host = host
+        self.store: Keeper | None = None
+        """The member's store, which is opened after the features are built and before they run."""
+        self.history = History(config.gone_time)
+        journal = Journal(host, self.history, wall.read)
+        self.ownership = Ownership(host)
+        self.readiness = Readiness(host)
+        self.watchdog = self.readiness.watchdog
+        self.draining = Draining(host)
+
+        self.state_changes = StateChangesRegistry()
+        self.state = State.of(config, wall.read_ms, shown=self._state_changed)
+        self._state_hold = StateHold(host, self.state, self.readiness)
+        self.name_hold = NameHold(host, self.readiness, self.missed_writes)
+        self.jobs = Runners(
+            host,
+            wall.read,
+            self.state,
+            self.ownership,
+            self.readiness,
+            draining=self.draining,
+            find_gaps=lambda seconds: self.confirmer.wait_for_gaps(seconds),  # noqa: PLW0108 - none yet
+            catch_up=self._fetch_job_writes,
+        )
+        self.history.forgetters.append(self.jobs.forget_member)
+        self.rpc_server = RpcServer(host, self.readiness, self.draining)
+
+        # These register with the drain, which keeps them alive.
+        self.draining.add_listener(self.readiness.set_leaving)
+        DrainWrites(host, self.state, self.readiness, self.draining)
+        DrainBroadcasts(host, self.draining)
+        self.reliable_sends = InFlight(self.draining, "messages")
+        # Serf's protocol cannot refuse a caller as busy, so its queries are no intake.
+        serf_queries = InFlight(self.draining, "queries")
+        JobsDrain(host, self.jobs, self.readiness, self.draining)
+
+        self.expiring = ExpiringMaps(
+            host, wall.read, self.readiness, self.draining, self.state_changes, history=self.history
+        )
+        self.rpc_client = self._create_rpc_client(serf_queries)
+        self.added_jobs = AddedJobs(host, self.jobs)
+        self.job_commands = JobCommands(host, self.jobs, self.rpc_client, self.rpc_server)
+
+        hints = Hints(lambda key, count: self.ownership.ranking(None).owners(key, count))
+        self.topics = Topics(host, self.draining, hints)
+        self.presence = LocalPresence(host, hints)
+        self.low_memory = LowMemoryWarning(host, wall, self.state, self.expiring, self.topics)
+
+        unread = UnreadMessages(host, startup=self.rpc_server)
+        self.subscriptions = Subscriptions(host, unread, patience=config.stream_timeout / 2)
+        self.sender = MessageSender(host)
+        self.posted = PostedMessages(host, self.draining)
+        self._receiver = MessageReceiver(host, self.subscriptions)
+        self.streams = StreamTasks(host, self.subscriptions, self._serve, self._dialled)
+        self.quorum = Quorum(host, self.readiness, self._catch_up) if config.quorum else None
+        self.confirmer = Confirmer(
+            host,
+            self.state,
+            self.expiring,
+            self.readiness,
+            quorum=self.quorum,
+            store=lambda: self.store,
+        )
+        self._all: tuple[Feature, ...] = (
+            journal,
+            self.state_changes,
+            self.streams,
+            self.rpc_client,
+            self.rpc_server,
+            self.sender,
+            self.topics,
+            self._state_hold,
+            self.expiring.mesh,
+            self.confirmer,
+            self.readiness,
+            self.ownership,
+            self.jobs,
+            self.presence,
+            self.draining,
+            Renewal(host),
+            *([] if self.quorum is None else [self.quorum]),
+        )
+        self.quorum_survey = Survey(config)
+
+    def _create_rpc_client(self, serf_queries: InFlight) -> RpcClient:
+        if self._host.config.wire != "serf":
+            return RpcClient(self._host, self.draining, self.rpc_server)
+        from trio_gossip._runtime.rpc.serf import SerfRpcClient  # most clusters never need it
+
+        return SerfRpcClient(self._host, self.draining, self.rpc_server, serf_queries)
+
+    def __iter__(self) -> Iterator[Feature]:
+        return iter(self._all)
+
+    def add(self, feature: Feature) -> None:
+        """Add a feature that is built later. It can have no service and no capability."""
+        self._all += (feature,)
+
+    # -- what the engine is built with ----------------------------------------------------
+
+    def create_services(self) -> list[Service]:
+        """Return the protocols that are to run inside the engine."""
+        wire = self._host.config.wire
+        services: list[Service] = [self.state]
+        if wire == "native":
+            services.append(self.quorum_survey)
+        keyring = self._host.transport.keyring
+        # Serf rotates keys with its own queries, in a service that has the same code.
+        if keyring is not None and wire != "serf":
+            services.append(Keys(keyring, self._gone_members))
+        for feature in self._all:
+            services += feature.services
+        return services
+
+    def capabilities(self) -> int:
+        """Return what the member announces, besides the services' own bits."""
+        if self._host.config.wire != "native":
+            return 0
+        capabilities = RELEASE << RELEASE_SHIFT
+        for feature in self._all:
+            capabilities |= feature.capabilities
+        return capabilities
+
+    # -- what the driver tells ------------------------------------------------------------
+
+    def turn_ended(self) -> None:
+        """Act on what a turn has changed in the services, which take no turn themselves."""
+        self.name_hold.update()
+        self._state_hold.update()
+        if self.jobs.is_due:
+            self.jobs.wake()
+        self.draining.wake()
+
+    def publish(self, event: Event) -> None:
+        """Pass an event to the features, and then to the application."""
+        if isinstance(event, MemberEvent):
+            for feature in self._all:
+                feature.member_changed(event)
+        elif isinstance(event, ContactLost | ContactRegained):
+            for feature in self._all:
+                feature.contact_changed()
+        self.subscriptions.publish(event)
+
+    def missed_writes(self) -> None:
+        """Tell the features that the cluster has gone on without this member."""
+        for feature in self._all:
+            feature.missed_writes()
+
+    def end(self) -> None:
+        """End all iterators and wake all waiting calls, because the cluster has stopped."""
+        self.subscriptions.end()
+        for feature in self._all:
+            feature.end()
+
+    # -- what one feature asks of several others --------------------------------------------
+
+    def _gone_members(self) -> list[Member]:
+        return [entry.member for entry in self.history.gone(trio.current_time())]
+
+    def _state_changed(
+        self, scope: Scope, slot: Slot, before: Record | None, after: Record | None
+    ) -> None:
+        self.state_changes.publish(scope, slot, before, after)
+        observer = self._host.observer
+        if observer is not None:
+            _, key = slot
+            writer = "" if after is None else after.writer
+            observer.key_changed(scope, key, writer, is_gone=after is None)
+
+    def _catch_up(self, witnesses: frozenset[str]) -> None:
+        """Fetch what was written while this member had no lease."""
+        self._state_hold.catch_up(witnesses)
+        self.expiring.mesh.catch_up(witnesses)
+
+    def _fetch_job_writes(self, witnesses: frozenset[str]) -> None:
+        self._state_hold.catch_up(witnesses)
+        self.expiring.mesh.fetch()
+
+    def _dialled(self, address: Address) -> None:
+        for feature in self._all:
+            feature.dialled(address)
+
+    async def _serve(self, opened: HandOver, stream: trio.abc.Stream) -> None:
+        """Pass a stream that the engine has handed over to its feature."""
+        if opened.service == TOPICS_SERVICE:
+            await self.topics.serve(opened.source, opened.payload, stream)
+        elif opened.service == EXPIRING_SERVICE:
+            await self.expiring.mesh.serve(opened.source, stream)
+        elif opened.service == SYNC_SERVICE:
+            await serve_syncs(self._host, self.store, opened.payload, stream)
+        elif is_marked(opened.payload):
+            await self._receiver.serve(opened.source, stream)
+        else:
+            await self.rpc_server.serve(opened.source, opened.payload, stream)
