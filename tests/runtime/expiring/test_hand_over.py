@@ -4,20 +4,20 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from tests.runtime.expiring.scripted_peers import Holder, peer
+from tests.runtime.expiring.scripted_peers import Holder
 from trio_gossip._runtime.expiring.hand_over import DrainExpiring
 from trio_gossip._runtime.flush import SILENCE_SECONDS
 from trio_gossip._runtime.readiness import Hold
 from trio_gossip.services._expiring.channels import MemberReport
 
 
-def leaving(nursery, *peers):
+async def leaving(nursery, *peers):
     """Return a member that replicates and has begun to leave, and its drain."""
-    me = Holder(nursery)
+    me = await Holder.start(nursery)
     me.mesh.start()
     for name in peers:
-        me.meet(peer(name))
-    drain = DrainExpiring(me, me.mesh, me.readiness)
+        await me.meet(name)
+    drain = DrainExpiring(me.driver, me.mesh, me.readiness)
     me.readiness.set_leaving(True)
     return me, drain
 
@@ -34,7 +34,7 @@ async def confirm(me, name, says=0):
 async def test_a_peer_that_leaves_too_keeps_the_keys_only_with_a_store(
     nursery, autojump_clock, says, warnings
 ):
-    me, drain = leaving(nursery, "b")
+    me, drain = await leaving(nursery, "b")
     me.set("k")
     nursery.start_soon(confirm, me, "b", says)
     await drain.flush()
@@ -42,7 +42,7 @@ async def test_a_peer_that_leaves_too_keeps_the_keys_only_with_a_store(
 
 
 async def test_each_drain_hands_all_records_over_once(nursery, autojump_clock):
-    me, drain = leaving(nursery)
+    me, drain = await leaving(nursery)
     me.set("k")
     await drain.flush()
     me.readiness.set(Hold.UNRESPONSIVE, "busy")
@@ -56,7 +56,7 @@ async def test_each_drain_hands_all_records_over_once(nursery, autojump_clock):
 async def test_a_member_without_records_drains_only_to_tell_its_peers(
     nursery, autojump_clock, peers, count
 ):
-    _, drain = leaving(nursery, *peers)
+    _, drain = await leaving(nursery, *peers)
     assert drain.count() == count
 
 
@@ -64,7 +64,7 @@ async def test_a_member_without_records_drains_only_to_tell_its_peers(
 async def test_a_drain_warns_once_of_a_live_key_and_never_of_a_deletion(
     nursery, autojump_clock, value, warnings
 ):
-    me, drain = leaving(nursery)
+    me, drain = await leaving(nursery)
     me.set("k", value)
     await drain.flush()
     await drain.flush()
@@ -72,7 +72,7 @@ async def test_a_drain_warns_once_of_a_live_key_and_never_of_a_deletion(
 
 
 async def test_a_silent_peer_hardly_delays_a_member_that_has_an_heir(nursery, autojump_clock):
-    me, drain = leaving(nursery, "heir", "silent")
+    me, drain = await leaving(nursery, "heir", "silent")
     me.set("k")
     nursery.start_soon(confirm, me, "heir")
     with trio.fail_after(SILENCE_SECONDS / 2):
@@ -81,7 +81,7 @@ async def test_a_silent_peer_hardly_delays_a_member_that_has_an_heir(nursery, au
 
 
 async def test_a_hand_over_outlasts_a_long_transfer(nursery, autojump_clock):
-    me, drain = leaving(nursery, "slow")
+    me, drain = await leaving(nursery, "slow")
     me.set("k")
     link = me.link_to("slow")
 
@@ -100,7 +100,7 @@ async def test_a_hand_over_outlasts_a_long_transfer(nursery, autojump_clock):
 async def test_a_hand_over_to_a_silent_peer_ends_however_busy_the_member_is(
     nursery, autojump_clock
 ):
-    me, drain = leaving(nursery, "silent")
+    me, drain = await leaving(nursery, "silent")
     me.set("k")
 
     async def keep_busy():

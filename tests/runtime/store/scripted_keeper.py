@@ -1,6 +1,6 @@
-"""A keeper with one table and a file in memory, whose member does only what a test makes it do."""
+"""A keeper with one table and a file in memory, on a member whose own tables are not stored."""
 
-from tests.runtime.feature_host import FeatureHost
+from tests.runtime.scripted_cluster import ScriptedCluster
 from tests.runtime.store.files import TABLES, read_all, write
 from trio_gossip._runtime.store.file import StoreFile
 from trio_gossip._runtime.store.keeper import Keeper
@@ -39,8 +39,8 @@ def spoil(location):
     location.database.execute("PRAGMA application_id = 1")
 
 
-class Stored(FeatureHost):
-    """A member with a store, which has the given records at first.
+class Stored(ScriptedCluster):
+    """A member with a keeper that the test loads and runs.
 
     Attributes:
         rows: The member's copy of the table.
@@ -49,19 +49,26 @@ class Stored(FeatureHost):
         after_page: Called whenever rows have been loaded.
     """
 
-    def __init__(self, nursery, **records):
-        super().__init__(nursery, cluster="shop")
+    def __init__(self, nursery):
+        super().__init__(nursery)
         self.is_locked = False
         self.backup = MemoryFile("backup.db")
         self.file = MemoryFile("gossip.db", lambda: self.is_locked, lambda path: self.backup)
-        write_to(self.file, "max", **records)
         self.rows = {}
         self.judged = []
         self.can_judge = True
-        self.keeper = Keeper(self, self.readiness, self.file)
-        self.keeper.add(Table("max", max, self._load, self.rows.items))
-        self.keeper.on_read = self._judge
         self.after_page = lambda: None
+
+    @classmethod
+    async def holding(cls, nursery, **records):
+        """Start a member whose file has some records."""
+        me = await cls.start(nursery, cluster="shop", leave_linger=0)
+        write_to(me.file, "max", **records)
+        me.readiness = me.features.readiness
+        me.keeper = Keeper(me.driver, me.readiness, me.file)
+        me.keeper.add(Table("max", max, me._load, me.rows.items))
+        me.keeper.on_read = me._judge
+        return me
 
     def _load(self, rows, is_running):
         self.rows.update(rows)
@@ -70,10 +77,6 @@ class Stored(FeatureHost):
     def _judge(self):
         self.judged.append(dict(self.rows))
         return self.can_judge
-
-    async def start(self):
-        await self.keeper.load()
-        self.nursery.start_soon(self.keeper.run)
 
     def set(self, key, record=b"1"):
         self.rows[key] = record

@@ -30,8 +30,9 @@ def _pages_of_one_row(monkeypatch):
 
 
 async def running(nursery, **records):
-    me = Stored(nursery, **records)
-    await me.start()
+    me = await Stored.holding(nursery, **records)
+    await me.keeper.load()
+    nursery.start_soon(me.keeper.run)
     await wait_all_tasks_blocked()
     return me
 
@@ -50,7 +51,7 @@ async def test_a_refresh_ends_as_soon_as_it_has_all_that_others_have_saved(nurse
 async def test_a_refresh_includes_a_page_that_is_read_while_another_is_loaded(
     nursery, autojump_clock
 ):
-    me = Stored(nursery)
+    me = await Stored.holding(nursery)
     await me.keeper.load()
     write_to(me.file, "max", a=b"1", b=b"1")
     me.after_page = me.step_writer
@@ -69,7 +70,7 @@ async def test_a_refresh_does_not_wait_for_a_store_that_is_failing(nursery, auto
 async def test_a_page_that_is_ready_is_loaded_without_a_further_step(
     nursery, autojump_clock, monkeypatch
 ):
-    me = Stored(nursery, **THREE)
+    me = await Stored.holding(nursery, **THREE)
     me.after_page = me.step_writer
     monkeypatch.setattr("trio_gossip._runtime.store.writer.WriterTask.wake", lambda _: None)
     with trio.fail_after(SAVE_SECONDS / 2):
@@ -81,11 +82,11 @@ async def test_a_member_that_has_left_sleeps_and_gets_the_new_rows_if_it_returns
     nursery, autojump_clock
 ):
     me = await running(nursery)
-    me.engine.is_leaving = True
+    await me.cluster.leave()
     write_to(me.file, "max", **THREE)
     await trio.sleep(NOTICED)  # virtual time stands still for as long as a task spins
     assert me.rows == {}
-    me.engine.is_leaving = False
+    await me.cluster.join([me.add("b").member.address])
     await trio.sleep(NOTICED)
     assert me.rows == THREE
 
@@ -100,7 +101,7 @@ async def test_a_file_that_is_read_at_the_start_is_not_judged_again(nursery, aut
 
 
 async def test_a_late_file_is_judged_once_and_only_when_the_engine_runs(nursery, autojump_clock):
-    me = Stored(nursery, **THREE)
+    me = await Stored.holding(nursery, **THREE)
     me.is_locked = True
     assert not await me.keeper.load()
     me.is_locked = False
@@ -145,7 +146,7 @@ async def test_a_member_that_has_left_saves_only_its_changes_to_a_file_that_is_n
     await trio.sleep(NOTICED)
     me.judged.clear()
     me.can_judge = True
-    me.engine.is_leaving = True
+    await me.cluster.leave()
     me.set("last")
     with trio.fail_after(NOTICED):
         assert not await me.keeper.save()
@@ -164,7 +165,7 @@ async def test_a_save_waits_until_another_file_is_judged_and_refilled(nursery, a
 
 async def test_a_member_that_has_left_still_refills_an_emptied_file(nursery, autojump_clock):
     me = await running(nursery, own=b"1")
-    me.engine.is_leaving = True
+    await me.cluster.leave()
     empty(me.file)
     me.set("last")
     assert await me.keeper.save()
@@ -175,7 +176,7 @@ async def test_the_unread_rows_of_a_late_file_do_not_keep_the_last_changes_from_
     nursery, autojump_clock
 ):
     me = await running(nursery)
-    me.engine.is_leaving = True
+    await me.cluster.leave()
     replace(me.file, file_with(**THREE))
     me.set("last")
     await trio.sleep(NOTICED)
@@ -188,7 +189,7 @@ async def test_the_unread_rows_of_a_late_file_do_not_keep_the_last_changes_from_
 async def test_a_member_without_keys_can_back_up_a_store_that_was_just_removed(
     nursery, autojump_clock
 ):
-    me = Stored(nursery)
+    me = await Stored.holding(nursery)
     await me.keeper.load()
     empty(me.file)
     await me.keeper.back_up("backup.db")
@@ -210,7 +211,7 @@ async def test_the_pause_after_a_failure_does_not_count_as_a_hung_disk(nursery, 
 async def test_a_member_says_that_it_waits_for_its_store_only_while_it_does(
     nursery, autojump_clock
 ):
-    me = Stored(nursery)
+    me = await Stored.holding(nursery)
     me.is_locked = True
     await me.keeper.load()
     assert "is not ready until it has read the file" in me.keeper.trouble
