@@ -131,11 +131,16 @@ class ScriptedPeer:
         self.streams = []
         self.serve = FarEnd.read
         self._me = me
+        self._is_gone = False
         self._listen()
 
     @property
     def name(self):
         return self.member.name
+
+    @property
+    def _responds(self):
+        return not (self.is_silent or self._is_gone)
 
     def send(self, *packet):
         """Pass a packet with some messages to the engine."""
@@ -149,6 +154,7 @@ class ScriptedPeer:
         failed within a minute of joining is back only after a ping, so wait for the tasks to block.
         """
         self.member = _changed(self.member, incarnation=self.member.incarnation + 1, **changes)
+        self._is_gone = False
         self.send(claim_of(self.member))
 
     async def move(self, host):
@@ -170,6 +176,8 @@ class ScriptedPeer:
         self.send(messages.Suspect(self.member.incarnation, self.name, accuser, int(evidence)))
 
     def fail(self, accuser="accuser"):
+        """Be declared failed, and be silent until the next announcement."""
+        self._is_gone = True
         self.send(messages.Dead(self.member.incarnation, self.name, accuser))
 
     def leave(self):
@@ -198,7 +206,7 @@ class ScriptedPeer:
         """Handle a message from the member."""
         if isinstance(message, messages.Ping):
             self.pings.append(message)
-        if isinstance(message, messages.Ping | messages.Leave) and not self.is_silent:
+        if isinstance(message, messages.Ping | messages.Leave) and self._responds:
             self.acknowledge(message)
 
     def _listen(self):
@@ -219,7 +227,7 @@ class ScriptedPeer:
                 return
             far = FarEnd(stream, opening[0])
             response = self._response_for_engine(far.opening)
-            if response is not None and not self.is_silent:
+            if response is not None and self._responds:
                 await stream.send_all(encoded(response))
         except trio.BrokenResourceError:  # the member has given up on the stream
             return
@@ -343,6 +351,11 @@ class ScriptedCluster:
     def counters(self):
         """A snapshot of the member's counters, with 0 for those that it lacks."""
         return Counter(self.engine.statistics().counters)
+
+    def feature(self, kind):
+        """Return the member's feature of a class, for those that ``features`` does not name."""
+        (found,) = (each for each in self.driver.features if isinstance(each, kind))
+        return found
 
     def add(self, name, *, host=None, life=LIFE + 1, **changes):
         """Let a new peer announce itself. ``changes`` are as for ``ScriptedPeer.announce``.
