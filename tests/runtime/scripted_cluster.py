@@ -116,7 +116,8 @@ class ScriptedPeer:
             it responds as a member without any state.
         pings: All pings that have arrived.
         dials: The fates of the features' next dials: ``accept``, ``refuse``, ``hang``, or another
-            async function, which raises or returns to accept. The last one is repeated.
+            async function, which raises or returns to accept. It may return the member's stream.
+            The last one is repeated.
         dialled: The number of those dials so far.
         streams: The far end of each stream that the member has opened for a service or a message.
         serve: The async function that gets each of those in a task of its own.
@@ -288,7 +289,8 @@ class _Transport(TransportWrapper):
             peer.dialled += 1
             fate = peer.dials.pop(0) if len(peer.dials) > 1 else peer.dials[0]
             await trio.lowlevel.checkpoint()
-            await fate()
+            if (stream := await fate()) is not None:
+                return stream
         return await self.inner.open_stream(address, peer_name)
 
 

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.runtime.topics.scripted import ScriptedHost
+from tests.runtime.scripted_cluster import ScriptedCluster
 from trio_gossip import TopicMessage
 from trio_gossip._api.blocking.backends import ThreadBackend
 from trio_gossip._api.blocking.topics import STREAK_MAX, BlockingMessages, TopicsProxy
@@ -62,13 +62,14 @@ def test_a_long_backlog_lets_other_asyncio_tasks_run():
 
 
 async def test_a_burst_from_a_thread_does_not_wait_for_the_member_and_wakes_it_once(nursery):
-    host = ScriptedHost(nursery)
+    me = await ScriptedCluster.start(nursery)
+    me.features.topics.load()
     posted = []
     proxy = TopicsProxy()
     proxy._thread = SimpleNamespace(check_running=lambda: None, soon=posted.append)
-    proxy._inside = SimpleNamespace(_driver=SimpleNamespace(features=SimpleNamespace(topics=host)))
+    proxy._inside = me.cluster
     for _ in range(3):
         proxy.publish("t", b"")
     (flush,) = posted
     flush()
-    assert host.counters["topic_published"] == 3
+    assert me.counters["topic_published"] == 3

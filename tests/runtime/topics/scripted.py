@@ -1,82 +1,51 @@
-"""A hub without an engine or a network. The test plays the membership and the other members."""
+"""Scripts for the peer ``a``: what becomes of the member's dials, and a publisher or a reader.
 
-import math
-from collections import Counter
+A *dial* is an async function that raises, or returns the function that serves the stream, or a
+stream of its own for the member.
+"""
+
+from contextlib import suppress
+from functools import partial
 from types import SimpleNamespace
 
-import attrs
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from trio_gossip import Gap, Reason
-from trio_gossip._model.addresses import Address
-from trio_gossip._model.events import MemberFailed, MemberLeft, MemberReaped
-from trio_gossip._model.members import Member, MemberState
-from trio_gossip._runtime.drain import Draining
-from trio_gossip._runtime.silences import Silences
-from trio_gossip._runtime.topics.hub import Hub
-from trio_gossip.codec import NativeCodec
-from trio_gossip.codec._services import FEATURES_SHIFT, HINTS_CAPABILITY, TOPICS_CAPABILITY
+from tests.runtime.raw_streams import encoded
+from tests.runtime.scripted_cluster import LIFE
+from trio_gossip import Gap
+from trio_gossip.codec._services import TOPICS_SERVICE
 from trio_gossip.codec.messages import ServiceAnswer
+from trio_gossip.services._topics import wire
 from trio_gossip.services._topics.publisher import Publisher
 from trio_gossip.services._topics.subscriber import Subscriber
 from trio_gossip.transport import DialError
 
 STREAM_TIMEOUT = 10.0
 
-_STATES = {
-    MemberFailed: MemberState.FAILED,
-    MemberLeft: MemberState.LEFT,
-    MemberReaped: MemberState.LEFT,
-}
 
+def expect(peer, *dials):
+    """Set what the next dials of a peer do. The last one is repeated."""
 
-def _alive(name):
-    versions = bytes((1, 1 | TOPICS_CAPABILITY, 1, 0, 0, 0))
-    features = HINTS_CAPABILITY >> FEATURES_SHIFT
-    address = Address(name, 1)
-    return Member(name, address, MemberState.ALIVE, 1, b"", versions, life=1, features=features)
+    async def decide(dial):
+        result = await dial()
+        if isinstance(result, trio.abc.Stream):
+            return result
+        peer.serve = result
+        return None
 
-
-class ScriptedStream(trio.abc.Stream):
-    """A stream that receives what the test pushes: bytes, empty bytes for the end, or an error."""
-
-    def __init__(self, *items):
-        self.is_closed = False
-        self.on_send = lambda data: None
-        self._pushed, self._arriving = trio.open_memory_channel(math.inf)
-        for item in items:
-            self.push(item)
-
-    def push(self, item):
-        self._pushed.send_nowait(item)
-
-    async def receive_some(self, max_bytes=None):
-        item = await self._arriving.receive()
-        if isinstance(item, Exception):
-            raise item
-        return item
-
-    async def send_all(self, data):
-        await trio.lowlevel.checkpoint()
-        self.on_send(data)
-
-    async def wait_send_all_might_not_block(self):
-        await trio.lowlevel.checkpoint()
-
-    async def aclose(self):
-        self.is_closed = True
-
-
-def framed(frame):
-    return NativeCodec().encode_frame(frame)
+    peer.dials = [partial(decide, dial) for dial in dials]
 
 
 def answers(*frames):
     """Return a dial whose stream carries some frames, and then ends."""
 
+    async def serve(far):
+        far.stream.send_nowait(encoded(frames))
+        await far.stream.aclose()
+
     async def dial():
-        return ScriptedStream(*map(framed, frames), b"")
+        return serve
 
     return dial
 
@@ -91,32 +60,31 @@ def fails(failure):
 
 
 class Process:
-    """A publishing process of the other member.
+    """A publishing process of the peer.
 
     Attributes:
-        stream: Its latest connection.
+        far: Its end of its latest connection.
     """
 
-    def __init__(self, life=1):
+    def __init__(self, restarts=0):
         listener = SimpleNamespace(increment=lambda name, by: None)
-        self.publisher = Publisher(Subscriber("a", trio.current_time, listener), life)
-        self.stream = None
+        local = Subscriber("a", trio.current_time, listener)
+        self.publisher = Publisher(local, LIFE + 1 + restarts)
+        self.far = None
 
     async def dial(self):
-        reader, hello = self.publisher.accept("me", 1)
-        stream = self.stream = ScriptedStream(framed(ServiceAnswer(hello)))
+        return self._serve
 
-        def write():
-            if reader.has_data:
-                stream.push(reader.data_to_send())
-
-        def skip_request(_):
-            stream.on_send = reader.receive_data
-
-        reader.wake = write
-        stream.on_send = skip_request
-        write()
-        return stream
+    async def _serve(self, far):
+        self.far = far
+        reader, hello = self.publisher.accept("me", LIFE)
+        reader.wake = lambda: far.stream.send_nowait(reader.data_to_send())
+        far.stream.send_nowait(encoded([ServiceAnswer(hello)]))
+        reader.wake()
+        with suppress(trio.ClosedResourceError):  # the test has closed this end
+            async for data in far.stream:
+                reader.receive_data(data)
+            far.is_closed = True
 
     def publish(self, payload):
         self.publisher.publish([("t", payload)])
@@ -126,81 +94,26 @@ class Process:
         self.publisher.readers["me"].wake = lambda: None
 
 
-class ScriptedHost:
-    """The driver and the engine of the member ``me``, whose only peer is ``a``.
+def subscribe(me):
+    return me.cluster.subscribe("t", gaps=True)
 
-    Attributes:
-        dials: What the next dials do. The last one is repeated.
-        dialled: The number of dials so far.
-        hinted: The roles of each topic, for each time that hints were sent.
-    """
 
-    call_service = None
-    observer = None
+async def follow(me):
+    """Return a new process, and a subscription to the topic ``t`` that is connected to it."""
+    process = Process()
+    expect(me.peers["a"], process.dial)
+    messages = subscribe(me)
+    await wait_all_tasks_blocked()
+    return process, messages
 
-    def __init__(self, nursery):
-        self.nursery = nursery
-        self.silences = Silences()
-        self.engine = self
-        self.transport = self
-        self.stopped = False
-        self.config = SimpleNamespace(
-            name="me", seed=0, stream_timeout=STREAM_TIMEOUT, floor_stalled=60.0, drain_timeout=60.0
-        )
-        self.wildcards = SimpleNamespace(check=lambda kind, name: None)
-        self.hints = SimpleNamespace(round_seconds=0.0, senders={})
-        self.table = {name: _alive(name) for name in ("me", "a")}
-        self.dials = [trio.sleep_forever]
-        self.dialled = 0
-        self.hinted = []
-        self.remarks = []
-        self.counters = Counter()
-        self.draining = Draining(self)
-        self.hub = Hub(self, self.draining, self.hints)
 
-    @property
-    def local(self):
-        return self.table["me"]
-
-    def members(self):
-        return [member for member in self.table.values() if member.is_active]
-
-    def member(self, name):
-        return self.table.get(name)
-
-    def round_trip(self, name):
-        return None
-
-    def bump(self, counter, by=1):
-        self.counters[counter] += by
-
-    def remark(self, remark):
-        self.remarks.append(remark)
-
-    def submit(self, call, service, command):
-        self.hinted.append(dict(command.roles))
-
-    async def open_stream(self, address, name):
-        self.dialled += 1
-        dial = self.dials.pop(0) if len(self.dials) > 1 else self.dials[0]
-        await trio.lowlevel.checkpoint()
-        return await dial()
-
-    def report(self, event_type, name="a", *, reason=Reason.ANNOUNCED, **changes):
-        """Change a member's record as an event of this type does, and tell the hub."""
-        state = _STATES.get(event_type, MemberState.ALIVE)
-        self.table[name] = attrs.evolve(self.table[name], state=state, **changes)
-        self.hub.member_changed(event_type(self.table[name], reason=reason))
-
-    def subscribe(self, *topics):
-        return self.hub.subscribe(topics, 10**6, gaps=True)
-
-    async def follow(self, process):
-        """Return a subscription to the topic ``t``, once it is connected to a process."""
-        self.dials = [process.dial]
-        messages = self.subscribe("t")
-        await wait_all_tasks_blocked()
-        return messages
+async def connect(peer, *, reads=True):
+    """Return a peer's new connection to the member, on which it has asked for all of ``t``."""
+    far = await peer.open(TOPICS_SERVICE, reads=reads)
+    request = wire.HEADER.pack(wire.SUBSCRIBE, 1, 0, 1) + b"t"
+    await far.stream.send_all(request + wire.HEADER.pack(wire.START, 1, 0, 0))
+    await wait_all_tasks_blocked()
+    return far
 
 
 async def arrived(messages, seconds=0.1):

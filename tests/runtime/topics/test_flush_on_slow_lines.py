@@ -9,6 +9,7 @@ import trio
 
 from tests.drivers import driver_of
 from tests.runtime.topics.reading import counters, read
+from tests.runtime.topics.scripted import connect
 from tests.slow_lines import slow_lines
 from trio_gossip import Config, Keyring
 from trio_gossip._runtime.topics.flush import RETRY_SECONDS, STALLED_SECONDS
@@ -199,14 +200,15 @@ async def test_a_flush_waits_for_the_replay_of_a_new_topic(pair):
             assert counters(b)["topic_delivered"] == 1
 
 
+@pytest.mark.parametrize("settings", [{"rto_ceil": 3}], ids=["wan"])
 @pytest.mark.parametrize(("round_trip", "seconds"), [(0.5, 4), (3, 10)])
-async def test_a_distant_subscriber_gets_more_time_but_only_once(host, round_trip, seconds):
-    host.round_trip = lambda name: round_trip
-    host.hub.publisher.accept("a", 1)
-    host.hub.publish("t", b"1")
+async def test_a_distant_subscriber_gets_more_time_but_only_once(me, a, hub, round_trip, seconds):
+    me.engine._context.round_trips.record("a", round_trip, is_late=False)
+    await connect(a)
+    hub.publish("t", b"1")
     for expected in (seconds, RETRY_SECONDS):
         began = trio.current_time()
-        assert await host.hub.confirm() == ("a",)
+        assert await hub.confirm() == ("a",)
         assert trio.current_time() - began == pytest.approx(expected)
 
 
@@ -225,15 +227,13 @@ def test_a_renewed_connection_keeps_the_time_of_the_unconfirmed_messages():
     assert patience.deadline == 12
 
 
-async def test_concurrent_flushes_share_their_pings(host):
-    pings = []
-    host.ping = None
-    host.start_command = lambda *command, on_success: pings.append(command)
-    host.hub.publisher.accept("a", 1)
-    publish(host.hub)
+async def test_concurrent_flushes_share_their_pings(a, hub):
+    a.is_silent = True
+    await connect(a)
+    publish(hub)
     async with trio.open_nursery() as nursery:
         for _ in range(10):
-            nursery.start_soon(host.hub.confirm)
+            nursery.start_soon(hub.confirm)
         await trio.sleep(2 * RETRY_SECONDS)
-        assert not pings
-    assert 0 < len(pings) <= PINGS_PER_STALL
+        assert not a.pings
+    assert 0 < len(a.pings) <= PINGS_PER_STALL

@@ -10,11 +10,12 @@ import trio
 from trio.testing import memory_stream_pair, wait_all_tasks_blocked
 
 from tests.drivers import driver_of
-from tests.runtime.rpc.hosts import LoneHost, client_of
+from tests.runtime.scripted_cluster import ScriptedCluster
 from tests.runtime.test_large_payloads import HERE, SECURITY
 from trio_gossip import open_member
 from trio_gossip._runtime.tcp_info import count_arrivals, read_tcp_info
 from trio_gossip._runtime.topics.tcp_status import read_tcp_status
+from trio_gossip.codec._services import TOPICS_CAPABILITY
 
 pytestmark = [
     pytest.mark.long,
@@ -72,25 +73,24 @@ async def test_a_connection_whose_packets_are_dropped_gets_stuck():
 
 @pytest.mark.parametrize(("arrived", "is_stale"), [(b"", True), (b"part", False)])
 async def test_a_part_of_a_record_shows_that_a_connection_works(nursery, arrived, is_stale):
-    host = LoneHost(nursery)
-    peer = host.table["b"]
+    me = await ScriptedCluster.start(nursery)
+    b = me.add("b", capabilities=TOPICS_CAPABILITY)
 
-    async def open_stream(address, name):
+    async def dial():
         records, _ = memory_stream_pair()  # no record is ever complete
         records.transport_stream = connection
         return records
 
-    host.transport.open_stream = open_stream
+    b.dials = [dial]
     with socket.create_server(("127.0.0.1", 0)) as listener:
         async with await trio.open_tcp_stream(*listener.getsockname()) as connection:
-            with listener.accept()[0] as sender:
-                client_of(host).start_call(peer, "echo", b"", lambda _: None)
+            with listener.accept()[0] as sender, me.cluster.subscribe("t"):
                 await wait_all_tasks_blocked()
-                host.silences.begin("b")
+                me.driver.silences.begin("b")
                 if arrived:
                     sender.sendall(arrived)
                     await connection.receive_some()
-                assert bool(host.silences.stale(peer)) == is_stale
+                assert bool(me.driver.silences.stale(b.member)) == is_stale
 
 
 @pytest.fixture
