@@ -52,10 +52,10 @@ def nack_sender_is_not_checked(patch):
 def a_late_ack_counts_for_the_next_probe(patch):
     """Apply an ack for a finished probe to whichever probe is pending."""
 
-    def on_ack(original, self, ack, source):
+    def on_ack(original, self, ack, source, on_timed_ack):
         if ack.sequence not in self._numbers and self._numbers:
             ack = Ack(next(iter(self._numbers)))
-        return original(self, ack, source)
+        return original(self, ack, source, on_timed_ack)
 
     patch.wrap(ProbeTable, "on_ack", on_ack)
 

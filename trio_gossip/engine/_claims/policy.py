@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from trio_gossip._model.members import Member
     from trio_gossip.codec.messages import Dead, Record, Suspect
     from trio_gossip.engine._claims.origin import ClaimOrigin
+    from trio_gossip.engine._turn.lateness import TimedAck
     from trio_gossip.engine.membership._table import Entry
 
 
@@ -127,3 +128,7 @@ class Detector(ABC):
     def port_closed(self, address: Address) -> None:
         """Handle an ICMP "port unreachable" error for ``address``."""
         del address
+
+    def on_timed_ack(self, ack: TimedAck) -> None:
+        """Handle the direct ack of a timed probe, which may have ended already."""
+        del ack

@@ -52,9 +52,12 @@ class LoneSurvivor:
         self._closed_lifelines: dict[str, int] = {}
         """The incarnation of each peer when its host closed a lifeline, by name."""
         self._has_seen_closed_port = False
+        self._responses = context.guard.responses
+        """The number of responses that had arrived before these signs."""
 
     def on_lifeline_closed(self, peer: Member) -> None:
         """Record that a peer's host closed a lifeline in an orderly way, and no ack followed."""
+        self._discard_outlived_signs()
         # Drop reaped members, so that the table's limit bounds this record too.
         self._closed_lifelines = {
             name: incarnation
@@ -69,12 +72,15 @@ class LoneSurvivor:
             return  # a failed member still gets gossip, but its port says nothing about the others
         if self._context.paths.may_lack_datagrams(peer.name):
             return  # its datagrams were rejected even while it was running
+        self._discard_outlived_signs()
         self._has_seen_closed_port = True
 
-    def on_response(self) -> None:
-        """Discard all signs, because some peer has outlived them."""
-        self._closed_lifelines.clear()
-        self._has_seen_closed_port = False
+    def _discard_outlived_signs(self) -> None:
+        """Discard all signs if some peer has responded since."""
+        if self._responses != self._context.guard.responses:
+            self._responses = self._context.guard.responses
+            self._closed_lifelines.clear()
+            self._has_seen_closed_port = False
 
     def judge(self, refusing: Collection[Member]) -> PeersFate:
         """Return the peers' fate, once all of them are suspects.
@@ -82,6 +88,7 @@ class LoneSurvivor:
         Args:
             refusing: The peers whose hosts have refused a connection from this member.
         """
+        self._discard_outlived_signs()
         config = self._context.config
         peers = self._context.table.active - 1
         if not refusing:
