@@ -40,17 +40,13 @@ class FaultAccess:
     # -- looking ------------------------------------------------------------------------
 
     @contextmanager
-    def watching(
-        self, listener: Callable[[Line], None], has_fault: Callable[[], bool]
-    ) -> Generator[None]:
-        """Connect a block to the story and the calendar."""
+    def watching(self, listener: Callable[[Line], None]) -> Generator[None]:
+        """Connect a block to the story."""
         self._network._story.listener = listener
-        self._network._calendar.has_random_fault = has_fault
         try:
             yield
         finally:
             self._network._story.listener = None
-            self._network._calendar.has_random_fault = lambda: False
 
     def watching_steps(
         self, listener: Callable[[str, Stack], None]

@@ -109,7 +109,7 @@ class RandomFaults:
             raise RuntimeError("another block of random_faults() is running: use one at a time")
         drawn.is_drawing = True
         try:
-            with self._network.watching(self._hear, self._outages.is_any_in_force):
+            with self._network.watching(self._hear):
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._inject_faults, nursery)
                     yield
@@ -118,6 +118,7 @@ class RandomFaults:
             raise_unwrapped(group)
         finally:
             drawn.is_drawing = False
+            drawn.in_force = 0
 
     async def finish(self) -> None:
         """End all faults, and wait until the members have recovered."""
@@ -279,6 +280,7 @@ class RandomFaults:
         now = trio.current_time()
         outage = Outage(plan.kind, victims, now + plan.seconds)
         self._outages.add(outage)
+        network.drawn.in_force += 1
         self._last = outage
         self._routine.suspend(now)
 
@@ -318,6 +320,7 @@ class RandomFaults:
             for stop in stops.values():
                 nursery.start_soon(stop.restart)
         outage.ended.set()
+        self._network.drawn.in_force -= 1
         for name in stops:
             # The story has no line before the member opens, but the program may have a window.
             self._hear(Line(trio.current_time(), "start", name, "starts"))

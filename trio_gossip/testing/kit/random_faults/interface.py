@@ -40,10 +40,8 @@ class Network(Protocol):
 
     # -- looking ------------------------------------------------------------------------
 
-    def watching(
-        self, listener: Callable[[Line], None], has_fault: Callable[[], bool]
-    ) -> AbstractContextManager[object]:
-        """Pass on each line of the story, and skip no calendar time while there is a fault."""
+    def watching(self, listener: Callable[[Line], None]) -> AbstractContextManager[object]:
+        """Pass on each line of the story."""
         ...
 
     def watching_steps(

@@ -75,10 +75,6 @@ class Outages:
             for other in self._network.met_by(name):  # a restart makes it forget them
                 self._met.update([(name, other), (other, name)])
 
-    def is_any_in_force(self) -> bool:
-        """Return whether some fault has not ended."""
-        return not all(outage.ended.is_set() for outage in self.open)
-
     # -- whom a fault may hit -----------------------------------------------------------
 
     def unit_of(self, name: str) -> str:
