@@ -15,6 +15,7 @@ from trio_gossip._model.events import (
 )
 from trio_gossip._runtime.confirm import Confirmer
 from trio_gossip._runtime.drain import Draining, InFlight
+from trio_gossip._runtime.expiring.alone import AloneWarning
 from trio_gossip._runtime.expiring.maps import ExpiringMaps
 from trio_gossip._runtime.history import History
 from trio_gossip._runtime.host import DriverHost, Feature
@@ -65,6 +66,7 @@ if TYPE_CHECKING:
     from trio_gossip._model.members import Member
     from trio_gossip._runtime.store.keeper import Keeper
     from trio_gossip.engine._service import Service
+    from trio_gossip.services._confirm.gaps import Gap
     from trio_gossip.services._state.records import Record, Scope, Slot
 
 
@@ -92,7 +94,9 @@ class Features:
         self.draining = Draining(host)
 
         self.state_changes = StateChangesRegistry()
-        self.state = State.of(config, wall.read_ms, shown=self._state_changed)
+        self.state = State.of(
+            config, wall.read_ms, shown=self._state_changed, receipted=self._writes_progressed
+        )
         self._state_hold = StateHold(host, self.state, self.readiness)
         self.name_hold = NameHold(host, self.readiness, self.missed_writes)
         self.jobs = Runners(
@@ -102,7 +106,7 @@ class Features:
             self.ownership,
             self.readiness,
             draining=self.draining,
-            find_gaps=lambda seconds: self.confirmer.wait_for_gaps(seconds),  # noqa: PLW0108 - none yet
+            wait_for_peers=self._wait_for_peers,
             catch_up=self._fetch_job_writes,
         )
         self.history.forgetters.append(self.jobs.forget_member)
@@ -117,8 +121,15 @@ class Features:
         serf_queries = InFlight(self.draining, "queries")
         JobsDrain(host, self.jobs, self.readiness, self.draining)
 
+        alone = AloneWarning(host, self.history)
         self.expiring = ExpiringMaps(
-            host, wall.read, self.readiness, self.draining, self.state_changes, history=self.history
+            host,
+            wall.read,
+            self.readiness,
+            self.draining,
+            self.state_changes,
+            alone=alone,
+            progressed=self._writes_progressed,
         )
         self.rpc_client = self._create_rpc_client(serf_queries)
         self.added_jobs = AddedJobs(host, self.jobs)
@@ -139,8 +150,9 @@ class Features:
         self.confirmer = Confirmer(
             host,
             self.state,
-            self.expiring,
+            self.expiring.mesh,
             self.readiness,
+            alone=alone,
             quorum=self.quorum,
             store=lambda: self.store,
         )
@@ -154,6 +166,7 @@ class Features:
             self.topics,
             self._state_hold,
             self.expiring.mesh,
+            alone,
             self.confirmer,
             self.readiness,
             self.ownership,
@@ -235,7 +248,7 @@ class Features:
         for feature in self._all:
             feature.end()
 
-    # -- what one feature asks of several others --------------------------------------------
+    # -- what a feature needs of several others, or of one that is created after it -------
 
     def _gone_members(self) -> list[Member]:
         return [entry.member for entry in self.history.gone(trio.current_time())]
@@ -249,6 +262,12 @@ class Features:
             _, key = slot
             writer = "" if after is None else after.writer
             observer.key_changed(scope, key, writer, is_gone=after is None)
+
+    def _writes_progressed(self) -> None:
+        self.confirmer.wake()
+
+    async def _wait_for_peers(self, seconds: float) -> list[Gap]:
+        return await self.confirmer.wait_for_peers(seconds)
 
     def _catch_up(self, witnesses: frozenset[str]) -> None:
         """Fetch what was written while this member had no lease."""
