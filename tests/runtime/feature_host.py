@@ -71,8 +71,7 @@ class FeatureHost:
         self.nursery = nursery
         self.silences = Silences()
         self.observer = None
-        self.handler_wrapper = None
-        self.job_wrapper = None
+        self.harness = None
         self.stopped = False
         self.readiness = Readiness(self)
         self.remarks = []

@@ -60,7 +60,7 @@ Hooks
     * ``tracing.py``: the tracer of calls and jobs. ``trio_gossip/tracing.py`` installs it, and no
       other module imports OpenTelemetry.
     * ``observer.py``: tells the test kit what a program does.
-    * ``wrappers.py``: lets the test kit pause and kill handlers and jobs.
+    * ``harness.py``: lets the test kit pause and kill handlers and jobs.
     * ``stand_in.py``: lets the test kit simulate the machine.
 
 A drain stops accepting calls and jobs, waits for those in progress, and flushes writes, messages

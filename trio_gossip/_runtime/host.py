@@ -11,10 +11,10 @@ if TYPE_CHECKING:
     from trio_gossip._model.config.settings import Config
     from trio_gossip._model.events import MemberEvent
     from trio_gossip._runtime.callbacks import ThreadGuard
+    from trio_gossip._runtime.harness import Harness
     from trio_gossip._runtime.observer import Observer
     from trio_gossip._runtime.silences import Silences
     from trio_gossip._runtime.wildcards import WildcardWarnings
-    from trio_gossip._runtime.wrappers import HandlerWrapper, JobWrapper
     from trio_gossip._util.nursery import ProtectedNursery
     from trio_gossip.engine import Engine
     from trio_gossip.engine._service import Service
@@ -27,8 +27,7 @@ class DriverHost(Protocol):
 
     Attributes:
         engine: Built from the features' services, so a feature's constructor cannot use it.
-        handler_wrapper: Set by the test kit, to run around each call of a handler.
-        job_wrapper: Set by the test kit, to run around each offer of a job.
+        harness: Set by the test kit, which pauses and kills handlers and jobs.
         nursery: Runs the features' tasks, from the first turn until the member stops.
         observer: Set by the test kit, which tells what the program does.
         stopped: Set once the engine may take no further turn.
@@ -39,8 +38,7 @@ class DriverHost(Protocol):
     transport: Transport
     nursery: ProtectedNursery
     observer: Observer | None
-    handler_wrapper: HandlerWrapper | None
-    job_wrapper: JobWrapper | None
+    harness: Harness | None
     own_thread: ThreadGuard
     silences: Silences
     wildcards: WildcardWarnings

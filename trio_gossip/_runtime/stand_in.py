@@ -18,6 +18,9 @@ if TYPE_CHECKING:
 class Machine(Protocol):
     """A simulated process and its host. The rest of a member's start is the same as in reality."""
 
+    has_tls: bool
+    """Whether :meth:`adjust` has removed a certificate from the arguments."""
+
     def adjust(self, arguments: dict[str, Any]) -> dict[str, Any]:
         """Return the arguments of ``open_member``, without those that would cause real I/O."""
         ...

@@ -60,7 +60,8 @@ def status(member):
 async def outlive_cancellation(member, thread):
     """Act like a function whose thread goes on until the future ``thread`` is done."""
     threads = jobs_of(member).threads
-    threads.waiting = nullcontext  # there is no real thread for which to hold the clock
+    # There is no real thread for which to hold the clock.
+    driver_of(member).harness.holding_clock = nullcontext
     try:
         await trio.sleep_forever()
     finally:

@@ -62,7 +62,7 @@ class LoneHost:
 
     config = CONFIG
     observer = None
-    handler_wrapper = None
+    harness = None
     stopped = False
 
     def __init__(self, nursery):

@@ -271,12 +271,15 @@ def _ring_for(name: str, rings: dict[str | None, _Ring]) -> _Ring:
 class CallTally:
     """The calls that a member has made, or those that it has served.
 
-    Attributes:
+    Args:
+        side: Which of the two these are.
         listener: Called with the name, outcome, error and member of each attempt that is counted.
     """
 
-    def __init__(self, side: Side) -> None:
-        self.listener: Callable[[str, str, str, str], None] | None = None
+    def __init__(
+        self, side: Side, listener: Callable[[str, str, str, str], None] | None = None
+    ) -> None:
+        self._listener = listener
         self._side: Side = side
         self._rings: dict[str | None, _Ring] = {}
 
@@ -310,8 +313,8 @@ class CallTally:
             if name.startswith(BUILT_IN_PREFIX):
                 return
             ring = _ring_for(name, self._rings)
-        if self.listener is not None:
-            self.listener(name, outcome, error, member)
+        if self._listener is not None:
+            self._listener(name, outcome, error, member)
         if now >= ring.newest_ends:
             ring.advance(now)
 

@@ -22,7 +22,7 @@ from trio_gossip.testing.kit.wire import Gate
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable
 
-    from trio_gossip._runtime.wrappers import Work
+    from trio_gossip._runtime.harness import Work
 
 _GATE: Final[ContextVar[Gate | None]] = ContextVar("gate", default=None)
 
