@@ -80,6 +80,7 @@ class FarEnd:
         self.opening = opening
         self.received = b""
         self.is_closed = False
+        self._readers = trio.lowlevel.ParkingLot()
 
     @property
     def frames(self):
@@ -90,11 +91,16 @@ class FarEnd:
         try:
             async for data in self.stream:
                 self.received += data
+                self._readers.unpark_all()
         except trio.ClosedResourceError:  # the test has closed this end
             return
         except trio.BrokenResourceError:
             pass
         self.is_closed = True
+
+    async def wait_for_data(self):
+        """Wait until ``read`` has got further bytes."""
+        await self._readers.park()
 
     async def send(self, *frames):
         """Send frames, and wait for the member's reaction."""

@@ -7,7 +7,7 @@ import trio
 from trio.testing import memory_stream_pair, wait_all_tasks_blocked
 
 from tests.runtime.raw_streams import CODEC, FAR, encoded
-from trio_gossip import Config, GossipError, Member, MemberState
+from trio_gossip import Config, Member, MemberState
 from trio_gossip._runtime.drain import Draining
 from trio_gossip._runtime.rpc.client import RpcClient
 from trio_gossip._runtime.silences import Silences
@@ -109,18 +109,3 @@ class LoneHost:
 
 def client_of(host, slots=None):
     return RpcClient(host, host.draining, slots or Slots(CONFIG.message_bytes_max, host.bump))
-
-
-async def begin(nursery, function, *args):
-    """Run a function until it waits. Return the list that gets its result or its error."""
-    results = []
-
-    async def run():
-        try:
-            results.append(await function(*args))
-        except GossipError as error:
-            results.append(error)
-
-    nursery.start_soon(run)
-    await wait_all_tasks_blocked()
-    return results

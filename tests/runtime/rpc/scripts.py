@@ -1,8 +1,9 @@
 """Members whose reaction to each attempt of a call is written down in the test."""
 
 import trio
+from trio.testing import wait_all_tasks_blocked
 
-from trio_gossip import PeerUnreachableError, QuestionRefusedError
+from trio_gossip import GossipError, PeerUnreachableError, QuestionRefusedError
 
 
 def refused(reason):
@@ -55,3 +56,18 @@ def after(seconds, response=b"done"):
         return response
 
     return react
+
+
+async def begin(nursery, function, *args):
+    """Run a function until it waits. Return the list that gets its result or its error."""
+    results = []
+
+    async def run():
+        try:
+            results.append(await function(*args))
+        except GossipError as error:
+            results.append(error)
+
+    nursery.start_soon(run)
+    await wait_all_tasks_blocked()
+    return results

@@ -6,30 +6,22 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from tests.runtime.rpc.hosts import LoneHost, begin, client_of, member
-from tests.runtime.rpc.scripts import Script, after, hang, refused, unreachable
+from tests.runtime.rpc.connections import accept
+from tests.runtime.rpc.scripts import Script, after, begin, hang, refused, unreachable
 from trio_gossip import AnswerError, CallTimeoutError, PeerUnreachableError, QuestionRefusedError
 from trio_gossip._runtime.jobs.ownership import PREFERRED_MAX
 from trio_gossip._runtime.rpc.balancer import RETRY_SECONDS, Balancer
 from trio_gossip._runtime.rpc.client import SLOW_DIAL_SECONDS
 from trio_gossip._runtime.rpc.deadlines import Deadline
 from trio_gossip._runtime.rpc.outliers import ERRORS_TOLERATED
-from trio_gossip.codec.messages import ServiceAnswer
 from trio_gossip.services._rpc.caller import TooManyCallsError
-from trio_gossip.services._rpc.channel import encode_life
 
 BUSY = refused("busy")
 
 
 @pytest.fixture
-async def host(nursery):
-    return LoneHost(nursery)
-
-
-@pytest.fixture
-async def client(host):
+def client(client):
     """Return a client for which "b" has the first turn, "c" the second and "d" the third."""
-    client = client_of(host)
     for turn, name in enumerate("bcd", 1):
         client.outliers.record_turn(name, turn)
     return client
@@ -68,30 +60,25 @@ async def test_members_without_a_connection_take_turns(client, autojump_clock):
     assert "".join(script.asked) == "bcd" * 3
 
 
-async def accept_last_dial(host):
-    await wait_all_tasks_blocked()
-    await host.dialled[-1].send(ServiceAnswer(encode_life(1)))
-
-
 async def test_a_member_comes_after_a_busier_one_only_while_its_dial_hangs(
-    host, client, autojump_clock
+    b, c, client, autojump_clock
 ):
     script = Script(b=[b"b"], c=[b"c"])
     for _ in range(2):
-        client.start_call(member("c"), "work", b"", print)
-    await accept_last_dial(host)
-    client.start_call(member("b"), "work", b"", print)
+        client.start_call(c.member, "work", b"", print)
+    await accept(c)
+    client.start_call(b.member, "work", b"", print)
     assert await balancer(client, script).ask_now() == b"b"
     await trio.sleep(SLOW_DIAL_SECONDS)
     assert await balancer(client, script).ask_now() == b"c"
-    await accept_last_dial(host)
+    await accept(b)
     assert await balancer(client, script).ask_now() == b"b"
 
 
 async def test_a_member_whose_dial_has_outlasted_its_calls_is_the_last_resort(
-    client, autojump_clock
+    b, client, autojump_clock
 ):
-    cancel = client.start_call(member("b"), "work", b"", print)
+    cancel = client.start_call(b.member, "work", b"", print)
     cancel()
     client.outliers.record_turn("c", client.next_serial())
     script = Script(b=[b"b"], c=[BUSY])
@@ -99,9 +86,9 @@ async def test_a_member_whose_dial_has_outlasted_its_calls_is_the_last_resort(
     assert script.asked == ["c", "b"]
 
 
-async def test_a_call_by_name_uses_up_the_turn_of_its_member(host, client, autojump_clock):
-    cancel = client.start_call(member("b"), "work", b"", print)
-    await accept_last_dial(host)
+async def test_a_call_by_name_uses_up_the_turn_of_its_member(b, client, autojump_clock):
+    cancel = client.start_call(b.member, "work", b"", print)
+    await accept(b)
     cancel()
     assert await balancer(client, Script(b=[b"b"], c=[b"c"])).ask_now() == b"c"
 
@@ -133,9 +120,9 @@ async def test_a_resumed_call_does_not_run_a_failed_handler_again(client, autoju
     assert not script.asked
 
 
-async def test_a_drain_waits_for_a_call_that_has_moved_on(host, client, autojump_clock):
-    results = await begin(host.nursery, balancer(client, Script(b=[BUSY], c=[after(1)])).ask_now)
-    await host.draining.drain()
+async def test_a_drain_waits_for_a_call_that_has_moved_on(me, nursery, client, autojump_clock):
+    results = await begin(nursery, balancer(client, Script(b=[BUSY], c=[after(1)])).ask_now)
+    await me.features.draining.drain()
     assert results == [b"done"]
 
 
@@ -245,10 +232,10 @@ async def test_a_call_that_is_too_large_for_one_member_waits_for_another(client,
     assert script.asked.count("b") == 1
 
 
-async def test_a_call_waits_for_a_first_member(host, client, autojump_clock):
+async def test_a_call_waits_for_a_first_member(nursery, client, autojump_clock):
     script = Script(b=[after(0)])
     script.names.clear()
-    results = await begin(host.nursery, balancer(client, script).ask_when_free)
+    results = await begin(nursery, balancer(client, script).ask_when_free)
     script.names.append("b")
     client.changed.unpark_all()
     await wait_all_tasks_blocked()
@@ -256,10 +243,10 @@ async def test_a_call_waits_for_a_first_member(host, client, autojump_clock):
 
 
 async def test_a_call_keeps_one_place_in_a_queue_whatever_happens_elsewhere(
-    host, client, autojump_clock
+    nursery, client, autojump_clock
 ):
     script = Script(b=[BUSY, after(2.5 * RETRY_SECONDS)], c=[BUSY])
-    results = await begin(host.nursery, balancer(client, script).ask_when_free)
+    results = await begin(nursery, balancer(client, script).ask_when_free)
     client.changed.unpark_all()
     await trio.sleep(3 * RETRY_SECONDS)
     assert results == [b"done"]
@@ -284,10 +271,10 @@ async def test_of_two_simultaneous_grants_only_one_gets_the_request(client, auto
 
 
 async def test_a_member_that_has_begun_to_fail_during_the_wait_does_not_get_the_call(
-    host, client, autojump_clock
+    nursery, client, autojump_clock
 ):
     script = Script(b=[BUSY, after(0.1, b"b")], c=[BUSY, after(0.2, b"c")])
-    results = await begin(host.nursery, balancer(client, script).ask_when_free)
+    results = await begin(nursery, balancer(client, script).ask_when_free)
     record_errors(client, "b")
     await trio.sleep(1)
     assert results == [b"c"]
@@ -307,7 +294,7 @@ async def test_an_error_of_the_call_itself_ends_the_wait_at_all_members(client, 
 
 
 async def test_an_error_of_the_last_member_as_it_goes_does_not_end_the_wait(
-    host, client, autojump_clock
+    nursery, client, autojump_clock
 ):
     async def go(_claim):
         script.names.clear()
@@ -315,7 +302,7 @@ async def test_an_error_of_the_last_member_as_it_goes_does_not_end_the_wait(
 
     script = Script(b=[BUSY, go], c=[after(0)])
     script.names.remove("c")
-    results = await begin(host.nursery, balancer(client, script).ask_when_free)
+    results = await begin(nursery, balancer(client, script).ask_when_free)
     script.names.append("c")
     client.changed.unpark_all()
     await wait_all_tasks_blocked()

@@ -8,7 +8,7 @@ import trio
 from trio.testing import memory_stream_pair, wait_all_tasks_blocked
 
 from tests.runtime.raw_streams import encoded
-from tests.runtime.rpc.hosts import begin
+from tests.runtime.rpc.scripts import begin
 from tests.services.rpc.ends import Handlers, Server
 from trio_gossip._runtime import pump as pump_module
 from trio_gossip._runtime.pump import Pump

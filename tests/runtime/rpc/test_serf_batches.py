@@ -1,92 +1,96 @@
 """Which calls on Serf's protocol share a query, and which send none."""
 
+from functools import partial
+
 import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from tests.runtime.rpc.hosts import LoneHost, begin, member
+from tests.drivers import driver_of
+from tests.runtime.rpc.scripts import begin
 from trio_gossip import QuestionRefusedError
-from trio_gossip._runtime.drain import InFlight
-from trio_gossip._runtime.readiness import Readiness
-from trio_gossip._runtime.rpc.serf import EVENTS_BURST, SerfRpcClient
-from trio_gossip._runtime.rpc.server import RpcServer
+from trio_gossip._runtime.rpc.serf import EVENTS_BURST
+from trio_gossip.services._serf.queries import Queries
 
 
-class QueryingHost(LoneHost):
-    """A host at which each member responds to a query with its name, after a second."""
+@pytest.fixture
+def queried(monkeypatch):
+    """Return the members of each query that is sent."""
+    found = []
+    send = Queries.ask
 
-    def __init__(self, nursery):
-        super().__init__(nursery)
-        self.queried = []
+    def record(queries, command, *args):
+        found.append(sorted(command.members))
+        send(queries, command, *args)
 
-    async def command(self, _call, _service, query):
-        self.queried.append(sorted(query.members))
+    monkeypatch.setattr(Queries, "ask", record)
+    return found
+
+
+@pytest.fixture
+async def a(world):
+    """Return a member whose peers respond to a query with their names, after a second."""
+
+    async def respond(name, _question):
         await trio.sleep(1)
-        for name in query.members:
-            query.heard(name, name.encode())
+        return name.encode()
+
+    a, *peers = await world.cluster_of("abc", wire="serf")
+    for peer in peers:
+        peer.answers("work")(partial(respond, peer.local.name))
+    return a
 
 
-@pytest.fixture
-async def host(nursery):
-    return QueryingHost(nursery)
-
-
-@pytest.fixture
-async def client(host):
-    server = RpcServer(host, Readiness(host), host.draining)
-    return SerfRpcClient(host, host.draining, server, InFlight(host.draining, "queries"))
-
-
-def use_up_the_rate(client):
+def use_up_the_rate(a):
     """Make the next query wait, so that further calls can join it."""
     for _ in range(int(EVENTS_BURST)):
-        client.announce("event", b"", None)
+        a.broadcast(b"event")
 
 
-def ask(client, name, claim=None):
-    return client.ask(member(name), "work", b"", claim)
+def ask(a, name, claim=None):
+    return driver_of(a).features.rpc_client.ask(a.member(name), "work", b"", claim)
 
 
 async def test_a_waiting_call_is_sent_only_to_the_member_that_it_has_chosen(
-    host, client, autojump_clock
+    a, queried, autojump_clock
 ):
-    assert await ask(client, "b", lambda: True) == b"b"
+    assert await ask(a, "b", lambda: True) == b"b"
     with pytest.raises(QuestionRefusedError):
-        await ask(client, "c", lambda: False)
-    assert host.queried == [["b"]]
+        await ask(a, "c", lambda: False)
+    assert queried == [["b"]]
 
 
 async def test_equal_calls_share_a_query_unless_they_go_to_the_same_member(
-    host, client, autojump_clock
+    a, queried, nursery, autojump_clock
 ):
-    use_up_the_rate(client)
-    results = [await begin(host.nursery, ask, client, name) for name in "bcc"]
+    use_up_the_rate(a)
+    results = [await begin(nursery, ask, a, name) for name in "bcc"]
     await trio.sleep(2)
     assert results == [[b"b"], [b"c"], [b"c"]]
-    assert host.queried == [["b", "c"], ["c"]]
+    assert queried == [["b", "c"], ["c"]]
 
 
-async def test_a_query_that_all_its_callers_have_given_up_is_not_sent(host, client, autojump_clock):
+async def test_a_query_that_all_its_callers_have_given_up_is_not_sent(a, queried, autojump_clock):
     with trio.CancelScope() as scope:
         scope.cancel()
-        await ask(client, "b")
+        await ask(a, "b")
     await wait_all_tasks_blocked()
-    assert not host.queried
+    assert not queried
 
 
-async def test_a_call_does_not_join_a_query_that_has_just_been_given_up(client, autojump_clock):
-    use_up_the_rate(client)
+async def test_a_call_does_not_join_a_query_that_has_just_been_given_up(a, autojump_clock):
+    use_up_the_rate(a)
     with trio.CancelScope() as scope:
         trio.lowlevel.current_trio_token().run_sync_soon(scope.cancel)
-        await ask(client, "b")
-    assert await ask(client, "c") == b"c"
+        await ask(a, "b")
+    assert await ask(a, "c") == b"c"
 
 
-async def test_a_shared_query_outlasts_one_of_its_callers(host, client, autojump_clock):
-    use_up_the_rate(client)
+async def test_a_shared_query_outlasts_one_of_its_callers(a, nursery, autojump_clock):
+    use_up_the_rate(a)
     async with trio.open_nursery() as impatient:
-        await begin(impatient, ask, client, "b")
-        results = await begin(host.nursery, ask, client, "c")
+        await begin(impatient, ask, a, "b")
+        results = await begin(nursery, ask, a, "c")
         impatient.cancel_scope.cancel()
     await trio.sleep(2)
     assert results == [b"c"]

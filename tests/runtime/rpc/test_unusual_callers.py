@@ -6,8 +6,7 @@ from functools import partial
 import pytest
 import trio
 
-from tests.runtime.rpc.hosts import begin
-from tests.runtime.rpc.scripts import hang
+from tests.runtime.rpc.scripts import begin, hang
 from trio_gossip import LocalProtocolError
 from trio_gossip._api.stream_reader import AsyncItems
 from trio_gossip.services._rpc.items import Inlet
