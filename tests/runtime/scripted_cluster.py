@@ -334,7 +334,7 @@ class ScriptedCluster:
         me.cluster = await nursery.start(me._run, transport, store)
         me.driver = driver_of(me.cluster)
         me.engine = me.driver.engine
-        me.features = me.driver if isinstance(me.driver.features, tuple) else me.driver.features
+        me.features = me.driver.features
         me._first_entry = me.engine.local
         return me
 

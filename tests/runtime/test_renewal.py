@@ -2,6 +2,7 @@
 
 import random
 from contextlib import ExitStack
+from functools import partial
 
 import attrs
 import pytest
@@ -9,10 +10,9 @@ import trio
 from trio.testing import wait_all_tasks_blocked
 
 from tests.drivers import driver_of
-from tests.runtime.feature_host import FeatureHost
 from tests.runtime.outages import Traffic, end_a_silence, outage
-from tests.runtime.rpc.hosts import LoneHost, client_of
-from tests.runtime.world import seed_of
+from tests.runtime.scripted_cluster import ScriptedCluster, hang
+from tests.runtime.world import seed_of, until
 from tests.services.expiring.peers import Peer
 from tests.slow_lines import slow_lines
 from trio_gossip import (
@@ -42,33 +42,35 @@ OTHER = attrs.evolve(PEER, name="c")
 OTHER_SILENT = MemberSuspected(OTHER, reason=Reason.PROBE_FAILED, evidence=Evidence.SILENT)
 
 
-class Connected(FeatureHost):
-    """A member with one connection to ``PEER``. ``pings`` has the callback of each ping's ack."""
+class Connected(ScriptedCluster):
+    """A member with one connection to ``PEER``, which acks only the pings that the test chooses."""
 
-    def __init__(self, nursery):
-        super().__init__(nursery)
-        self.engine.peers["b"] = PEER
-        self.engine.ping = None
-        self.renewal = Renewal(self)
-        self.reads = 0
-        self.renewals = 0
-        self.pings = []
+    reads = 0
+    renewals = 0
 
     def renew(self):
         self.renewals += 1
 
-    def start_command(self, call, name, timeout, on_success):
-        self.pings.append(on_success)
-
     def report(self, *events):
         for event in events:
-            self.renewal.member_changed(event)
+            self.feature(Renewal).member_changed(event)
+
+    @property
+    def pings(self):
+        return self.peers["b"].pings
+
+    async def ack(self, *pings):
+        for ping in pings:
+            self.peers["b"].acknowledge(ping)
+        await wait_all_tasks_blocked()
 
 
 @pytest.fixture
 async def host(nursery):
-    host = Connected(nursery)
-    with host.silences.watch(PEER, host.renew, lambda: host.reads):
+    host = await Connected.start(nursery)
+    peer = await host.meet("b", life=PEER.life)
+    peer.is_silent = True
+    with host.driver.silences.watch(PEER, host.renew, lambda: host.reads):
         yield host
 
 
@@ -94,24 +96,33 @@ async def test_only_the_response_of_a_silent_process_renews(host, events, renewa
 async def test_a_connection_that_has_read_or_opened_during_the_silence_is_kept(host):
     host.report(SILENT)
     host.reads += 1
-    with host.silences.watch(PEER, host.renew, lambda: 0):
+    with host.driver.silences.watch(PEER, host.renew, lambda: 0):
         host.report(RECOVERED)
     assert host.renewals == 0
 
 
 async def test_a_member_that_has_left_keeps_its_connections(host):
-    host.engine.is_leaving = True
+    await host.cluster.leave()
     host.report(SILENT, RECOVERED)
     assert host.renewals == 0
 
 
-@pytest.mark.parametrize(("state", "renewals"), [(MemberState.ALIVE, 1), (MemberState.SUSPECT, 0)])
-async def test_regained_contact_renews_the_connections_to_all_but_suspects(host, state, renewals):
-    host.engine.peers["b"] = attrs.evolve(PEER, state=state)
-    for is_isolated in (True, False):
-        host.engine.is_isolated = is_isolated
-        host.renewal.contact_changed()
-    assert host.renewals == renewals
+async def test_regained_contact_renews_the_connections_to_all_but_suspects(nursery):
+    me = await ScriptedCluster.start(nursery, scan_interval=1)
+    peers = [await me.meet(name) for name in "bcd"]
+    for peer in peers:
+        peer.is_silent = True
+    await until(lambda: me.engine.is_isolated)
+    renewed = set()
+    with ExitStack() as connections:
+        for peer in peers:
+            renew = partial(renewed.add, peer.name)
+            connections.enter_context(me.driver.silences.watch(peer.member, renew))
+        me.peers["b"].suspect()
+        me.peers["c"].is_silent = False
+        me.peers["d"].is_silent = False
+        await until(lambda: not me.engine.is_isolated)
+    assert renewed == {"c", "d"}
 
 
 @pytest.mark.long
@@ -119,7 +130,7 @@ async def test_an_unconfirmed_suspect_is_pinged_until_it_responds(host):
     host.report(SILENT, UNCONFIRMED, SILENT, UNCONFIRMED)
     await trio.sleep(1)
     assert host.renewals == 0
-    host.pings[-1]()
+    await host.ack(host.pings[-1])
     await trio.sleep(5)
     assert (host.renewals, len(host.pings)) == (1, 4)
 
@@ -137,15 +148,14 @@ async def test_the_pings_end_without_a_response(host):
 async def test_lost_pings_renew_but_late_acks_do_not(host, event, lost, renewals):
     host.report(event)
     await trio.sleep(3)
-    for acknowledge in host.pings[lost:]:
-        acknowledge()
+    await host.ack(*host.pings[lost:])
     assert host.renewals == renewals
 
 
 async def test_the_first_ack_of_a_peer_that_was_found_silent_renews(host):
     host.report(SILENT, UNCONFIRMED)
     await wait_all_tasks_blocked()
-    host.pings[0]()
+    await host.ack(host.pings[0])
     assert host.renewals == 1
 
 
@@ -161,7 +171,7 @@ async def test_a_stall_that_is_found_as_the_link_returns_hides_no_outage(host):
     host.report(OTHER_SILENT)
     await trio.sleep(3)
     host.report(MemberSuspected(PEER, evidence=Evidence.STALLED))
-    host.pings[-1]()
+    await host.ack(host.pings[-1])
     assert host.renewals == 1
 
 
@@ -189,13 +199,13 @@ async def test_a_rumour_or_a_verdict_puts_no_other_link_in_doubt(host, event):
 async def test_suspicions_soon_after_a_check_share_one_further_check(host):
     host.report(OTHER_SILENT)
     await wait_all_tasks_blocked()
-    host.pings.pop()()
+    await host.ack(host.pings.pop())
     for _ in range(8):
         host.report(OTHER_SILENT)
         await trio.sleep(0.25)
     assert not host.pings
     await trio.sleep(0.15)
-    host.pings.pop()()
+    await host.ack(host.pings.pop())
     await trio.sleep(60)
     assert not host.pings
 
@@ -204,33 +214,30 @@ async def test_suspicions_soon_after_a_check_share_one_further_check(host):
 async def test_checks_beyond_the_limit_wait_for_their_turn(host):
     with ExitStack() as connections:
         for name in map(str, range(CHECKS_AT_ONCE)):
-            host.engine.peers[name] = attrs.evolve(PEER, name=name)
-            connections.enter_context(host.silences.watch(host.engine.peers[name], host.renew))
+            peer = host.add(name)
+            peer.is_silent = True
+            connections.enter_context(host.driver.silences.watch(peer.member, host.renew))
         host.report(OTHER_SILENT)
         await wait_all_tasks_blocked()
-        assert len(host.pings) == CHECKS_AT_ONCE
-        while host.pings:
-            host.pings.pop()()
+        pinged = [peer for peer in host.peers.values() if peer.pings]
+        assert len(pinged) == CHECKS_AT_ONCE
+        for peer in pinged:
+            peer.acknowledge(peer.pings.pop())
         await trio.sleep(0.15)
-        assert len(host.pings) == 1
+        assert sum(len(peer.pings) for peer in host.peers.values()) == 1
 
 
 async def test_a_hanging_dial_starts_afresh_once_and_then_times_out(nursery):
-    host = LoneHost(nursery)
-    dials = []
+    me = await ScriptedCluster.start(nursery)
+    b = await me.meet("b")
+    b.dials = [hang]
     results = []
-
-    async def hang(address, name):
-        dials.append(name)
-        await trio.sleep_forever()
-
-    host.transport.open_stream = hang
-    client_of(host).start_call(host.table["b"], "echo", b"", results.append)
+    me.features.rpc_client.start_call(b.member, "echo", b"", results.append)
     for _ in range(3):
         await wait_all_tasks_blocked()
-        end_a_silence(host, host.table["b"])
-    await trio.sleep(host.config.stream_timeout + 1)
-    assert len(dials) == 2
+        end_a_silence(me.driver, b.member)
+    await trio.sleep(me.config.stream_timeout + 1)
+    assert b.dialled == 2
     assert not results[0].may_have_begun
 
 

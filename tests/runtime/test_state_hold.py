@@ -1,75 +1,67 @@
 """When doubts about the state hold back a member's readiness."""
 
-from types import SimpleNamespace
-
 import pytest
+import trio
 
-from tests.services.state.scripted import ScriptedMember
-from trio_gossip._runtime.readiness import Readiness
+from tests.drivers import driver_of
+from tests.runtime.scripted_cluster import ScriptedCluster
+from tests.runtime.world import until
+from trio_gossip import ContactRegained
+from trio_gossip._runtime.readiness import Hold
 from trio_gossip._runtime.state.hold import StateHold
+from trio_gossip.codec._services import STATE_SERVICE
+from trio_gossip.codec.messages import ServiceNews
 from trio_gossip.services._state.catch_up import YOUNG_SECONDS
 from trio_gossip.services._state.status import CatchUpPhase, PeerStatus
+from trio_gossip.services._state.wire import encode_status_message
 
 
-class Driver:
-    """The driver of a member that has one peer, after its first turn."""
-
-    stopped = False
-
-    def __init__(self, *, quorum=(), wire="native", is_isolated=False, is_leaving=False):
-        self.member = ScriptedMember("b")
-        self.catch_up = self.member.state.catch_up
-        self.config = SimpleNamespace(quorum=quorum, wire=wire)
-        self.engine = SimpleNamespace(
-            call_service=None, is_isolated=is_isolated, is_leaving=is_leaving
-        )
-        self.readiness = Readiness(self)
-        self.hold = StateHold(self, self.member.state, self.readiness)
-        self.turn()
-
-    def turn(self):
-        self.engine.time = self.member.now
-        self.hold.update()
-
-    def submit(self, _method, _service, command):
-        self.member.call(command)
-        self.turn()
+@pytest.mark.parametrize("case", ["contact regained", "the lease decides", "leaving"])
+async def test_regained_contact_costs_readiness_only_if_there_are_writes_to_fetch(nursery, case):
+    quorum = ["10.0.0.1"] if case == "the lease decides" else []
+    me = await ScriptedCluster.start(nursery, quorum=quorum)
+    await me.meet("b")
+    if case == "leaving":
+        await me.cluster.leave()
+    me.feature(StateHold).contact_changed()
+    assert (Hold.STATE in me.features.readiness) == (case == "contact regained")
 
 
-@pytest.mark.parametrize(
-    ("how", "is_ready"),
-    [
-        pytest.param({}, False, id="contact regained"),
-        pytest.param({"is_isolated": True}, True, id="contact lost"),
-        pytest.param({"quorum": ["host"]}, True, id="the lease decides"),
-        pytest.param({"is_leaving": True}, True, id="leaving"),
-        pytest.param({"wire": "serf"}, True, id="peers without state"),
-    ],
-)
-async def test_a_change_of_contact_costs_readiness_only_if_there_are_writes_to_fetch(how, is_ready):
-    driver = Driver(**how)
-    driver.hold.contact_changed()
-    assert driver.readiness.is_ready is is_ready
+async def test_lost_contact_costs_no_readiness(nursery):
+    me = await ScriptedCluster.start(nursery, scan_interval=1)
+    for peer in [await me.meet(name) for name in "bcd"]:
+        peer.is_silent = True
+    await until(lambda: me.engine.is_isolated)
+    assert me.features.readiness.is_ready
 
 
-async def test_a_member_is_never_ready_between_reading_its_store_and_fetching_the_state():
-    driver = Driver()
-    driver.catch_up.on_store_unreadable()
-    driver.hold.missed_writes()
+async def test_regained_contact_with_peers_without_state_costs_no_readiness(world):
+    a, _ = await world.cluster_of("ab", wire="serf")
+    driver_of(a).publish(ContactRegained())
+    assert a.is_ready
+
+
+async def test_a_member_is_never_ready_between_reading_its_store_and_fetching_the_state(nursery):
+    me = await ScriptedCluster.start(nursery)
+    await me.meet("b")
+    hold = me.feature(StateHold)
+    readiness = me.features.readiness
+    me.features.state.catch_up.on_store_unreadable()
+    hold.missed_writes()
     seen = []
-    driver.readiness.listeners.append(lambda: seen.append(driver.readiness.is_ready))
-    driver.catch_up.on_store_read()
-    driver.turn()
+    readiness.listeners.append(lambda: seen.append(readiness.is_ready))
+    me.features.state.catch_up.on_store_read()
+    hold.update()
     assert set(seen) == {False}
 
 
 @pytest.mark.parametrize(("seconds", "is_ready"), [(0, False), (YOUNG_SECONDS, True)])
 async def test_a_peers_unread_store_holds_a_member_back_only_soon_after_its_start(
-    seconds, is_ready
+    nursery, seconds, is_ready
 ):
-    driver = Driver()
-    driver.member.world.now += seconds
-    driver.turn()
-    driver.catch_up.on_status_received("b", PeerStatus(phase=CatchUpPhase.FETCHING, is_unread=True))
-    driver.turn()
-    assert driver.readiness.is_ready is is_ready
+    me = await ScriptedCluster.start(nursery)
+    await trio.sleep(seconds)
+    b = await me.meet("b")
+    status = PeerStatus(phase=CatchUpPhase.FETCHING, is_unread=True)
+    b.send(ServiceNews(STATE_SERVICE, encode_status_message(status)))
+    assert me.features.readiness.is_ready is is_ready
