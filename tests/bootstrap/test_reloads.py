@@ -90,7 +90,7 @@ class Site:
             options = {"name": name, "cluster": application, "join": join}
             if application in self._keys:
                 options["keyring"] = self._keys[application]
-            elif version == "new":  # the previous release is unencrypted without that argument
+            else:
                 options["plain"] = True
             program = self._programs[host, version]
             os.write(program.stdin.fileno(), json.dumps(options).encode() + b"\n")

@@ -11,9 +11,6 @@ from tests.project.files import ROOT
 
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
 
-CURED = "test_without_the_version_check_an_isolated_owner_loses_bids"
-"""A test that expects two runners in a short partition. The changelog has its upgrade step."""
-
 
 def run(folder, *arguments):
     done = subprocess.run(
@@ -36,7 +33,7 @@ def test_each_part_of_the_example_tests_passes(tmp_path, part):
         for package in ("fastapi", "httpx", "pytest_asyncio"):
             pytest.importorskip(package)
     folder = unpack(tmp_path, ["docs/examples"])
-    assert " passed" in run(folder, "-m", "pytest", part, "-k", f"not {CURED}")
+    assert " passed" in run(folder, "-m", "pytest", part)
 
 
 @pytest.mark.parametrize("program", ["first_cluster.py", "drive_engine.py"])

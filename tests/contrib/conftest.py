@@ -12,7 +12,6 @@ from tests.compatibility.mixed import lasting_port
 from tests.contrib.worker import Worker
 from tests.needs import need
 from trio_gossip import start_member
-from trio_gossip_transports import Key, Keyring
 
 
 @pytest.fixture
@@ -24,15 +23,6 @@ def seed():
 @pytest.fixture
 def options(seed):
     return {"bind": "127.0.0.1:0", "join": [str(seed.local.address)]}
-
-
-@pytest.fixture
-def shared_options(tmp_path):
-    """Provide options for workers of both versions. The previous release has no default key."""
-    keyring = str(tmp_path / "cluster.keys")
-    Keyring([Key.generate()]).save(keyring)
-    with start_member("seed", "127.0.0.1:0", keyring=keyring) as seed:
-        yield {"bind": "127.0.0.1:0", "join": [str(seed.local.address)], "keyring": keyring}
 
 
 @pytest.fixture

@@ -329,11 +329,9 @@ async def test_malformed_messages_and_gaps_are_counted(make, seed, options, capl
     assert layer.counters["gaps"] >= 1
 
 
-def test_workers_of_the_previous_release_reach_ours_and_back(
-    shared_options, start_worker, tmp_path
-):
-    old = start_worker("channels", code=unpack(tmp_path), **shared_options)
-    workers = [old, start_worker("channels", **shared_options)]
+def test_workers_of_the_previous_release_reach_ours_and_back(options, start_worker, tmp_path):
+    old = start_worker("channels", code=unpack(tmp_path), **options)
+    workers = [old, start_worker("channels", **options)]
     channels = [worker.run("connect") for worker in workers]
     for sender, channel in zip(workers, reversed(channels), strict=True):
         sender.run("meet", 3)

@@ -213,11 +213,9 @@ def test_an_async_server_starts_its_member_outside_of_the_event_loop(monkeypatch
         asyncio.run(connect())
 
 
-def test_workers_of_the_previous_release_reach_ours_and_back(
-    shared_options, start_worker, tmp_path
-):
-    old = start_worker("socketio", code=unpack(tmp_path), **shared_options)
-    workers = [old, *(start_worker("socketio", **shared_options) for _ in range(2))]
+def test_workers_of_the_previous_release_reach_ours_and_back(options, start_worker, tmp_path):
+    old = start_worker("socketio", code=unpack(tmp_path), **options)
+    workers = [old, *(start_worker("socketio", **options) for _ in range(2))]
     sids = [worker.run("connect") for worker in workers]
     for worker, sid in zip(workers, sids, strict=True):
         worker.run("meet", 4)

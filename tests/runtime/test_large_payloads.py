@@ -87,6 +87,6 @@ def test_the_previous_release_accepts_the_chunks_of_a_long_call(tmp_path):
             stdout=subprocess.PIPE,
             text=True,
         ) as old,
-        start_member("new", join=[old.stdout.readline().strip()], plain=True, **HERE) as new,
+        start_member("new", join=[old.stdout.readline().strip()], **HERE) as new,
     ):
         assert new.within(60).ask("old", "echo", payload) == payload

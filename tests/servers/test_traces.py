@@ -91,9 +91,8 @@ def test_a_request_to_fastapi_that_calls_another_process_is_one_trace(start, tmp
 
 @pytest.mark.parametrize("peer", ["untraced", "old"])
 def test_calls_pass_to_and_from_a_member_that_does_not_trace(start, tmp_path, peer):
-    is_old = peer == "old"
-    code = unpack(tmp_path) if is_old else ROOT
-    with record_spans() as spans, start_member("new", "127.0.0.1:0", plain=is_old) as new:
+    code = unpack(tmp_path) if peer == "old" else ROOT
+    with record_spans() as spans, start_member("new", "127.0.0.1:0") as new:
         new.answers("work")(lambda _: b"new")
         other = start("-c", UNTRACED_MEMBER, str(new.local.address), **importing_from(code))
         assert other.stdout.readline() == "new\n"

@@ -80,13 +80,6 @@ def test_either_version_serves_the_figures_of_both(names, tmp_path):
         assert sum(period["calls"] for period in row["history"]) == 2
 
 
-def test_an_old_worker_without_a_token_gets_no_figures_and_the_new_one_says_why(tmp_path):
-    http = f"127.0.0.1:{lasting_port()}"
-    with worker("old", unpack(tmp_path), http, ""), worker("new", ROOT, http, "") as new:
-        assert "need the same TRIO_GOSSIP_HTTP_TOKEN" in new.stdout.readline()
-        assert get_calls(http, "")["workers"] == ["old"]
-
-
 def test_an_old_worker_shows_the_unfit_responses_of_a_new_one(tmp_path):
     http = f"127.0.0.1:{lasting_port()}"
     with worker("old", unpack(tmp_path), http), worker("unfit", ROOT, http):

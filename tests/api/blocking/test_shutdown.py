@@ -182,7 +182,7 @@ def test_writes_are_flushed_to_a_member_of_the_previous_release(tmp_path, caplog
         stdout=subprocess.PIPE,
         text=True,
     ) as old:
-        with start_member("new", HERE, join=[old.stdout.readline().strip()], plain=True) as new:
+        with start_member("new", HERE, join=[old.stdout.readline().strip()]) as new:
             for number in range(900):
                 new.shared.set(str(number), bytes(1000))
         assert old.communicate(timeout=SOON)[0] == "900\n"

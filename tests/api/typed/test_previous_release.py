@@ -34,7 +34,7 @@ def test_a_member_of_the_previous_release_reads_random_values_with_other_default
     variables = os.environ | importing_from(unpack(tmp_path))
 
     async def main():
-        async with open_member("new", "127.0.0.1:0", plain=True) as cluster:
+        async with open_member("new", "127.0.0.1:0") as cluster:
             count = write_all(cluster)
             command = [sys.executable, READER, str(cluster.local.address)]
             with trio.fail_after(PATIENCE):

@@ -72,9 +72,9 @@ def test_the_version_has_a_column_unless_no_member_has_one(width):
         members = [member(POD + str(at)) | {"version": each} for at, each in enumerate(versions)]
         return list(member_lines({"members": members}, width=width))
 
-    title, first, second, *_ = table("0.18", "10.100")
+    title, first, second, *_ = table("0.19", "10.100")
     start = title.index("version")
-    assert [line[start:].strip() for line in (first, second)] == ["0.18", "10.100"]
+    assert [line[start:].strip() for line in (first, second)] == ["0.19", "10.100"]
     assert width is None or len(second) <= width
     assert "version" not in table(None, None)[0]
 

@@ -39,6 +39,12 @@ def test_a_number_that_the_receivers_next_token_might_not_exceed_is_refused(row)
         parse_untrusted(with_entry(b"job", row))
 
 
+def test_a_message_asks_a_member_that_is_too_old_for_its_records():
+    """No supported release reads these flags, so no other test would miss them."""
+    flags = Ranked("ab").message("a", "b")[0]
+    assert flags & (4 | 8) == 4 | 8
+
+
 def test_a_name_that_no_job_can_have_is_refused():
     with pytest.raises(DecodeError):
         parse_untrusted(with_entry(LONGEST + b"x", Row(OFFERING, 0)))

@@ -63,7 +63,7 @@ class Ledger:
     Attributes:
         faults: The descriptions of each kind of fault.
         splits: The intervals in which some members could not reach each other, even indirectly.
-        counted_splits: Those of them in which each side could count its hosts.
+        counted_splits: Those of them that end before a side without most hosts stops waiting.
         crashed_at: The times at which processes crashed.
         corrected_at: The time at which each host's wrong clock was last corrected.
         jumped_ahead_at: The time at which a clock was last set ahead.
