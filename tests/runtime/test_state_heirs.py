@@ -21,6 +21,7 @@ from trio_gossip._runtime.state.drain import (
 )
 from trio_gossip.services._state.commands import StateAsk
 from trio_gossip.services._state.status import CatchUpPhase, PeerStatus
+from trio_gossip.services._state.stored import SharedFile
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 
@@ -119,9 +120,9 @@ async def test_a_peer_that_is_gone_after_the_handover_keeps_nothing(has_succeede
     assert leaver.writes.count() == 1
 
 
-async def test_a_member_with_a_store_of_its_own_does_not_warn(caplog):
+async def test_a_member_with_a_store_of_its_own_does_not_warn(caplog, monkeypatch):
+    monkeypatch.setattr(SharedFile, "is_working", lambda _: True)
     leaver = Leaver(LEAVES)
-    leaver.member.state.catch_up.on_store_health_changed(is_stored=True)
     await leaver.writes.flush()
     assert not warnings(caplog)
 

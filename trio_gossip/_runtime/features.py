@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
 import trio
@@ -13,6 +14,7 @@ from trio_gossip._model.events import (
     ContactRegained,
     MemberEvent,
 )
+from trio_gossip._process.fork import loading
 from trio_gossip._runtime.confirm import Confirmer
 from trio_gossip._runtime.drain import Draining, InFlight
 from trio_gossip._runtime.expiring.alone import AloneWarning
@@ -59,12 +61,17 @@ from trio_gossip.engine.outputs import (
 from trio_gossip.services._hints.service import Hints
 from trio_gossip.services._keys.service import Keys
 from trio_gossip.services._quorum.survey import Survey
+from trio_gossip.services._state.catch_up import Neighbours
 from trio_gossip.services._state.service import State
+from trio_gossip.services._state.stored import NO_FILE, SharedFile
 
 if TYPE_CHECKING:
+    from contextlib import AbstractAsyncContextManager
+    from os import PathLike
+
     from trio_gossip._model.events import Event
     from trio_gossip._model.members import Member
-    from trio_gossip._runtime.store.keeper import Keeper
+    from trio_gossip._runtime.store.opening import MemberStore
     from trio_gossip.engine._service import Service
     from trio_gossip.services._confirm.gaps import Gap
     from trio_gossip.services._state.records import Record, Scope, Slot
@@ -79,24 +86,26 @@ class Features:
     Args:
         host: The driver, which has no engine yet.
         wall: The member's wall clock.
+        store_path: The file of the member's store, or None.
     """
 
-    def __init__(self, host: DriverHost, wall: WallClock) -> None:
+    def __init__(
+        self, host: DriverHost, wall: WallClock, store_path: str | PathLike[str] | None
+    ) -> None:
         config = host.config
         self._host = host
-        self.store: Keeper | None = None
-        """The member's store, which is opened after the features are built and before they run."""
         self.history = History(config.gone_time)
         journal = Journal(host, self.history, wall.read)
         self.ownership = Ownership(host)
         self.readiness = Readiness(host)
         self.watchdog = self.readiness.watchdog
         self.draining = Draining(host)
+        store = None if store_path is None else self._create_store(store_path)
+        self._member_store = store
+        self.store = None if store is None else store.keeper
 
         self.state_changes = StateChangesRegistry()
-        self.state = State.of(
-            config, wall.read_ms, shown=self._state_changed, receipted=self._writes_progressed
-        )
+        self.state = self._create_state(wall, NO_FILE if store is None else store.shared)
         self._state_hold = StateHold(host, self.state, self.readiness)
         self.name_hold = NameHold(host, self.readiness, self.missed_writes)
         self.jobs = Runners(
@@ -107,6 +116,7 @@ class Features:
             self.readiness,
             draining=self.draining,
             wait_for_peers=self._wait_for_peers,
+            stored=None if store is None else store.jobs,
             catch_up=self._fetch_job_writes,
         )
         self.history.forgetters.append(self.jobs.forget_member)
@@ -130,6 +140,7 @@ class Features:
             self.state_changes,
             alone=alone,
             progressed=self._writes_progressed,
+            stored=None if store is None else store.expiring,
         )
         self.rpc_client = self._create_rpc_client(serf_queries)
         self.added_jobs = AddedJobs(host, self.jobs)
@@ -154,7 +165,7 @@ class Features:
             self.readiness,
             alone=alone,
             quorum=self.quorum,
-            store=lambda: self.store,
+            store=self.store,
         )
         self._all: tuple[Feature, ...] = (
             journal,
@@ -178,6 +189,24 @@ class Features:
         )
         self.quorum_survey = Survey(config)
 
+    def _create_store(self, path: str | PathLike[str]) -> MemberStore:
+        with loading:
+            from trio_gossip._runtime.store.opening import MemberStore  # loads SQLite
+
+        return MemberStore(self._host, self.readiness, path)
+
+    def _create_state(self, wall: WallClock, file: SharedFile) -> State:
+        """Create the state service. Jobs and expiring keys need it, and are created later."""
+        config = self._host.config
+        neighbours = Neighbours(
+            has_job_history=lambda: self.jobs.board.records.has_history(),  # noqa: PLW0108
+            holds_lease=lambda: bool(config.quorum) and self.readiness.has_lease(),
+            is_passing_on=lambda: self.store is not None and self.expiring.mesh.is_passing_on(),
+            gave_up=lambda: self.jobs.fetch.give_up(),  # noqa: PLW0108
+            receipted=self._writes_progressed,
+        )
+        return State.of(config, wall.read_ms, self._state_changed, file=file, neighbours=neighbours)
+
     def _create_rpc_client(self, serf_queries: InFlight) -> RpcClient:
         if self._host.config.wire != "serf":
             return RpcClient(self._host, self.draining, self.rpc_server)
@@ -191,6 +220,12 @@ class Features:
     def add(self, feature: Feature) -> None:
         """Add a feature that is built later. It can have no service and no capability."""
         self._all += (feature,)
+
+    def open_store(self) -> AbstractAsyncContextManager[None]:
+        """Return a context manager that loads the store, if there is one, and closes it."""
+        if self._member_store is None:
+            return nullcontext()
+        return self._member_store.open(self.state, self.jobs, self.expiring.mesh, self.draining)
 
     # -- what the engine is built with ----------------------------------------------------
 

@@ -44,8 +44,8 @@ class Stored(ScriptedCluster):
 
     Attributes:
         rows: The member's copy of the table.
-        judged: A copy of ``rows`` for each call of ``on_read``.
-        can_judge: The result of ``on_read``.
+        judged: A copy of ``rows`` for each call of the table's ``judge``.
+        can_judge: Returns the result of that call.
         after_page: Called whenever rows have been loaded.
     """
 
@@ -56,7 +56,7 @@ class Stored(ScriptedCluster):
         self.file = MemoryFile("gossip.db", lambda: self.is_locked, lambda path: self.backup)
         self.rows = {}
         self.judged = []
-        self.can_judge = True
+        self.can_judge = lambda: True
         self.after_page = lambda: None
 
     @classmethod
@@ -66,8 +66,7 @@ class Stored(ScriptedCluster):
         write_to(me.file, "max", **records)
         me.readiness = me.features.readiness
         me.keeper = Keeper(me.driver, me.readiness, me.file)
-        me.keeper.add(Table("max", max, me._load, me.rows.items))
-        me.keeper.on_read = me._judge
+        me.keeper.add(Table("max", max, me._load, me.rows.items, judge=me._judge))
         return me
 
     def _load(self, rows, is_running):
@@ -76,7 +75,7 @@ class Stored(ScriptedCluster):
 
     def _judge(self):
         self.judged.append(dict(self.rows))
-        return self.can_judge
+        return self.can_judge()
 
     def set(self, key, record=b"1"):
         self.rows[key] = record

@@ -31,17 +31,19 @@ class Process:
 
     def __init__(self, location, now_ms, records_max=1000):
         self.now_ms = now_ms
-        self.replica = replica.ExpiringReplica(
-            "a", SKEW_MS, Limits(records_max, 10**6), nullcontext()
-        )
         self.backlog = table.Backlog()
-        self.tables = {}
+        keys = expiring_keys.ExpiringKeys(self)
+        self.replica = replica.ExpiringReplica(
+            "a",
+            SKEW_MS,
+            Limits(records_max, 10**6),
+            nullcontext(),
+            kept=keys.keep,
+            dropped=keys.remove,
+        )
+        self.tables = {"expiring": keys.table(self)}
         self.file = file.StoreFile(location, "shop", self.tables)
         self.is_running = False
-        expiring_keys.add_expiring_keys(self, self)
-
-    def add(self, added):
-        self.tables[added.name] = added
 
     def wall_ms(self):
         return self.now_ms

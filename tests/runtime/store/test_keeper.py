@@ -130,7 +130,7 @@ async def test_an_emptied_file_is_refilled_without_being_judged(nursery, autojum
 
 async def test_nothing_is_saved_to_a_file_that_cannot_be_judged_yet(nursery, autojump_clock):
     me = await running(nursery)
-    me.can_judge = False
+    me.can_judge = lambda: False
     replace(me.file, file_with(old=b"1"))
     me.set("new")
     await trio.sleep(NOTICED)
@@ -141,11 +141,11 @@ async def test_a_member_that_has_left_saves_only_its_changes_to_a_file_that_is_n
     nursery, autojump_clock
 ):
     me = await running(nursery, earlier=b"1")
-    me.can_judge = False
+    me.can_judge = lambda: False
     replace(me.file, file_with(old=b"1"))
     await trio.sleep(NOTICED)
     me.judged.clear()
-    me.can_judge = True
+    me.can_judge = lambda: True
     await me.cluster.leave()
     me.set("last")
     with trio.fail_after(NOTICED):
@@ -155,10 +155,10 @@ async def test_a_member_that_has_left_saves_only_its_changes_to_a_file_that_is_n
 
 async def test_a_save_waits_until_another_file_is_judged_and_refilled(nursery, autojump_clock):
     me = await running(nursery, own=b"1")
-    me.can_judge = False
+    me.can_judge = lambda: False
     replace(me.file, file_with())
     await trio.sleep(NOTICED)
-    me.keeper.on_read = iter([False, True]).__next__  # the member is busy at first
+    me.can_judge = iter([False, True]).__next__  # the member is busy at first
     assert await me.keeper.save()
     assert "own" in saved_in(me.file)
 

@@ -3,12 +3,12 @@
 import pytest
 import trio
 
-from tests.drivers import driver_of
 from tests.runtime.state_holds import counter
 from tests.runtime.store.files import read_all
 from tests.runtime.store.scripted_keeper import write_to
 from tests.services.expiring.peers import Peer
 from trio_gossip._runtime.store.file import StoreFile
+from trio_gossip._runtime.store.shared_keys import SharedLoader
 from trio_gossip.services._jobs.record import JobRecord
 from trio_gossip.services._jobs.record_codec import encode_record
 from trio_gossip.services._jobs.wire import JOB_BYTES_MAX
@@ -74,7 +74,9 @@ async def test_a_late_file_names_its_keys_that_may_have_been_deleted(gossip_netw
 
 
 @pytest.mark.long
-async def test_a_member_that_stops_before_it_has_judged_its_file_saves_no_lineage(gossip_network):
+async def test_a_member_that_stops_before_it_has_judged_its_file_saves_no_lineage(
+    gossip_network, monkeypatch
+):
     file = gossip_network._file("a", STORE)
     write_to(file, "shared", token=row("token", b"valid"))
     async with gossip_network.cluster("b", store=STORE, cluster="shop") as b:
@@ -83,9 +85,8 @@ async def test_a_member_that_stops_before_it_has_judged_its_file_saves_no_lineag
         lock = gossip_network.lock_store("a")
         async with start(gossip_network, join="b") as a:
             await trio.sleep(1)
-            driver_of(a).features.store.on_read = lambda: (
-                False
-            )  # as while too many commands are in progress
+            # As while too many commands are in progress.
+            monkeypatch.setattr(SharedLoader, "_submit", lambda *_: False)
             lock.end()
             await a.leave()
             await trio.sleep(1)

@@ -44,11 +44,9 @@ def busy_link(source, target):
 def test_a_key_that_waits_is_sent_once_with_its_newest_value():
     a, b = Peer(), Peer("b")
     link = busy_link(a, b)
-    stored = []
-    b.replica.kept = lambda slot, row: stored.append(row)
     rows = [write(a, link, "k", value) for value in (b"1", b"2", None)]
     link.settle()
-    assert [row for row in stored if row in rows] == rows[-1:]
+    assert [row for row in b.stored if row in rows] == rows[-1:]
     assert a.counted == ["expiring_write_superseded"] * 2
 
 
@@ -56,11 +54,9 @@ def test_a_link_with_room_carries_every_value():
     a, b = Peer(), Peer("b")
     link = Link(a, b)
     link.compare()
-    stored = []
-    b.replica.kept = lambda slot, row: stored.append(row)
     rows = [write(a, link, "k", value) for value in (b"1", b"2", None)]
     link.settle()
-    assert stored == rows
+    assert b.stored == rows
 
 
 def test_a_busy_link_delays_no_other_peer():

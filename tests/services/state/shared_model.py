@@ -79,13 +79,13 @@ class SharedModel:
     def wall(self, name):
         return 1000 * (self.now + self.wrong[name]) + 300 * int(name[1:])
 
-    def _new_life(self, name):
+    def _new_life(self, name, **options):
         version = self.versions[name]
         made = version.records
         limits = made.StateLimits(**self.limits)
         gen = made.first_generation(self.wall(name), self.rng)
         how = {"rng": random.Random(gen), "clock": made.HybridClock(60_000), "limits": limits}
-        return Life(version, version.store(name, gen, **how))
+        return Life(version, version.store(name, gen, **how, **options))
 
     def _restart(self, name):
         """Restart a member. Keys that only this member held need not survive."""

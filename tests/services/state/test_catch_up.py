@@ -9,7 +9,13 @@ import pytest
 from tests.services.state.scripted import OWN_LIFE, ScriptedHost
 from trio_gossip._model.failures import RefusalReason
 from trio_gossip._model.refusals import refusal_error
-from trio_gossip.services._state.catch_up import INTRODUCTION_SECONDS, YOUNG_SECONDS, CatchUp, Lack
+from trio_gossip.services._state.catch_up import (
+    INTRODUCTION_SECONDS,
+    YOUNG_SECONDS,
+    CatchUp,
+    Lack,
+    Neighbours,
+)
 from trio_gossip.services._state.records import Scope
 from trio_gossip.services._state.status import CatchUpPhase, PeerStatus, encode_status
 from trio_gossip.services._state.wait import (
@@ -58,7 +64,14 @@ class Member(ScriptedHost):
         super().__init__(*peers)
         self.planes = [Plane(), Plane()]
         self.has_history = False
-        self.catch_up = CatchUp(self, self.planes, self, lambda: None, lambda: None)
+        self.holds_lease = False
+        self.is_passing_on = False
+        neighbours = Neighbours(
+            holds_lease=lambda: self.holds_lease, is_passing_on=lambda: self.is_passing_on
+        )
+        self.catch_up = CatchUp(
+            self, self.planes, self, lambda: None, neighbours=neighbours, is_stored=lambda: False
+        )
         self.catch_up.on_started(self.now)
 
     def is_blank(self):
@@ -185,11 +198,12 @@ def test_a_newcomer_with_an_unread_store_does_not_cost_a_running_member_its_read
 
 
 def test_the_state_does_not_pass_for_complete_while_a_store_may_add_to_it():
-    catch_up = Member().catch_up
+    member = Member()
+    catch_up = member.catch_up
     catch_up.on_store_unreadable()
     assert catch_up.status().phase is CatchUpPhase.FETCHING
     catch_up.on_store_read()
-    catch_up.on_store_opened(lambda: True)
+    member.is_passing_on = True
     assert catch_up.status().phase is CatchUpPhase.FETCHING
 
 
@@ -206,7 +220,7 @@ def test_a_member_that_becomes_active_is_behind_if_it_has_peers_to_ask(peers, is
 @pytest.mark.parametrize("holds_lease", [True, False])
 def test_a_member_that_outlived_its_peers_stays_ready_only_if_it_kept_its_lease(holds_lease):
     member = joined_through("a")
-    member.catch_up.on_started(member.now, lambda: holds_lease)
+    member.holds_lease = holds_lease
     member.lose("a")
     member.meet("b")
     assert member.is_behind is not holds_lease
@@ -214,7 +228,7 @@ def test_a_member_that_outlived_its_peers_stays_ready_only_if_it_kept_its_lease(
 
 def test_a_lease_does_not_excuse_a_member_from_asking_its_very_first_peer():
     member = Member()
-    member.catch_up.on_started(member.now, lambda: True)
+    member.holds_lease = True
     member.meet("a")
     assert member.is_behind
 

@@ -33,7 +33,7 @@ def with_file(*peers, origin=OURS, records=(KEY,), horizon=0, seconds=60, **limi
     member = ScriptedMember(*peers, **limits)
     member.state.restore(list(records))
     member.state.store_loaded(Saved(origin=origin, horizon=horizon))
-    member.state.lineage.since = member.now - seconds
+    member.state.lineage.on_started(member.now - seconds)
     return member
 
 

@@ -1,11 +1,13 @@
 """Shared records that have expired, or come from a wrong clock."""
 
+from random import Random
+
 import pytest
 
 from tests.services.state.replicas import LATER, NOW, deliver_updates, made, shown
 from tests.services.state.scripted import ScriptedMember, record
-from trio_gossip.services._state.records import RANDOM_BITS, Outcome, Record, Scope
-from trio_gossip.services._state.shared import CENTURY_MS, REMEMBERED_MS
+from trio_gossip.services._state.records import RANDOM_BITS, HybridClock, Outcome, Record, Scope
+from trio_gossip.services._state.shared import CENTURY_MS, REMEMBERED_MS, SharedStore
 from trio_gossip.services._state.wire import Announced
 
 DELETION = Record("b", 1, 9, "gone", NOW << 16, None)
@@ -18,9 +20,14 @@ def test_a_tombstone_is_gossiped_further_unless_it_has_expired(now_ms, outcome):
 
 
 def test_a_duplicate_is_not_reported_as_a_value_that_has_lost():
-    keys = made("a")
     losers = []
-    keys.lost = lambda loser, _: losers.append(loser)
+    keys = SharedStore(
+        "a",
+        10,
+        rng=Random(1),
+        clock=HybridClock(60_000),
+        lost=lambda loser, _: losers.append(loser),
+    )
     older, newer = (keys.set("k", value, now_ms=NOW) for value in (b"old", b"new"))
     for each in (newer, older):
         keys.receive(each, now_ms=NOW)

@@ -72,11 +72,14 @@ class StoredModel(SharedModel):
         super().__init__(seed, **options)
 
     def _new_life(self, name):
-        life, backlog = super()._new_life(name), Backlog()
+        backlog = Backlog()
+        life = super()._new_life(
+            name,
+            kept=lambda record: backlog.put("t", record.key, encode_row(record)),
+            dropped=lambda record: backlog.remove("t", record.key, encode_row(record)),
+        )
         disk = self._disks.setdefault(int(name[1:]) // 2, MemoryFile("gossip.db"))
         self._files[name] = StoreFile(disk, "", {"t": Table("t", self.merge, None, None)}), backlog
-        life.keys.kept = lambda record: backlog.put("t", record.key, encode_row(record))
-        life.keys.dropped = lambda record: backlog.remove("t", record.key, encode_row(record))
         self._read(name, life)
         if name in self._saved:
             life.deleted = dict(self._saved[name][1])

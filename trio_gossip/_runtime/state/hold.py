@@ -38,10 +38,7 @@ class StateHold(Feature):
         """Set or clear the hold. The driver calls this after each turn."""
         catch_up = self._state.catch_up
         if not catch_up.has_started:  # this is the first turn
-            now = self._host.engine.time
-            holds_lease = self._readiness.has_lease if self._host.config.quorum else None
-            catch_up.on_started(now, holds_lease)
-            self._state.lineage.since = now
+            self._state.start(self._host.engine.time)
         lack = catch_up.lack
         if lack is self._lack:
             return

@@ -36,8 +36,8 @@ class JobRecords:
         self._backlog.remove(JOBS, name.hex(), encode_record(record))
 
 
-def add_job_records(host: DriverHost, jobs: Runners, keeper: Keeper) -> None:
-    """Keep a member's job records in its store."""
+def job_table(host: DriverHost, jobs: Runners) -> Table:
+    """Return the table that loads the file into a member's job records."""
     records = jobs.board.records
 
     def load(rows: list[Row], is_running: bool) -> None:
@@ -57,9 +57,7 @@ def add_job_records(host: DriverHost, jobs: Runners, keeper: Keeper) -> None:
         names = [name for name in records.held if name not in jobs.fetch.unfetched]
         return [(name.hex(), encode_record(records[name])) for name in names]
 
-    keeper.add(Table(JOBS, _merge_rows, load, dump))
-    jobs.stored = JobRecords(keeper)
-    jobs.save = keeper.save
+    return Table(JOBS, _merge_rows, load, dump)
 
 
 def _decode_row(key: str, row: bytes) -> tuple[bytes, JobRecord]:

@@ -33,15 +33,14 @@ and a write can spread faster than that news.
 
 
 class Conflicts:
-    """The reports of one member, whose shared keys are in ``slots``.
+    """The reports of one member.
 
     Attributes:
         deadline: The engine time at which :meth:`forward` is due.
     """
 
-    def __init__(self, host: Host, slots: RecordSlots) -> None:
+    def __init__(self, host: Host) -> None:
         self._host = host
-        self._slots = slots
         self._appeared: dict[str, int] = {}
         """For each active peer, the arrival number of the last record that came before it."""
         self._latest_appearance = 0
@@ -53,12 +52,12 @@ class Conflicts:
         self._to_forward: dict[str, Record] = {}
         self.deadline = math.inf
 
-    def counted(self, name: str, is_active: bool) -> None:
-        """Handle a member that has become active or inactive."""
+    def counted(self, name: str, is_active: bool, last_arrival: int) -> None:
+        """Handle a member that has become active or inactive, after a record's arrival number."""
         if not is_active:
             self._appeared.pop(name, None)
         elif name != self._host.name:
-            self._latest_appearance = self._slots.last
+            self._latest_appearance = last_arrival
             self._appeared[name] = self._latest_appearance
             self._forwards_left = FORWARDED_MAX
             self._reports = 0
@@ -118,13 +117,13 @@ class Conflicts:
             self._to_forward[record.key] = record
             self.deadline = min(self.deadline, self._host.now + FORWARD_SECONDS)
 
-    def forward(self) -> None:
+    def forward(self, slots: RecordSlots) -> None:
         """Send each replaced value to the writer of the value that its key has now."""
         records = self._to_forward
         self._to_forward = {}
         self.deadline = math.inf
         for key, record in records.items():
-            winner = self._slots.get(("", key))
+            winner = slots.get(("", key))
             if winner is None or not winner.is_live:
                 continue  # the key has been deleted meanwhile
             if winner.writer not in self._appeared:

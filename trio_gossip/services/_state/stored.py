@@ -1,4 +1,4 @@
-"""The encoding of a shared key's record in a store.
+"""What the state service asks of a store, and the encoding of a shared key's record in it.
 
 Encoded records of one key compare as bytes in the same order as the records themselves, so a file
 keeps the newer one without decoding either.
@@ -22,9 +22,40 @@ from trio_gossip.services._state.records import (
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+    from trio_gossip.services._state.lineage import LineageTracker
+
 _STAMP_BYTES: Final = 8
 _REST: Final = Struct(">xQQ?")
 """A zero that ends the writer's name, the generation, the version, and whether a value follows."""
+
+
+class SharedFile:
+    """The part of a store that keeps the shared keys. This base class stands for no store.
+
+    Attributes:
+        path: The path of the store.
+    """
+
+    path = ""
+
+    def is_working(self) -> bool:
+        """Return whether changes are being saved at present."""
+        return False
+
+    def keep(self, record: Record) -> None:
+        """Save a record."""
+
+    def drop(self, record: Record, lineage: LineageTracker) -> None:
+        """Remove a record that has no replacement. Dropping a tombstone advances the horizon."""
+
+    def drop_aside(self, record: Record) -> None:
+        """Remove a record that was set aside."""
+
+    def keep_lineage(self, lineage: LineageTracker) -> None:
+        """Save the origin and the horizon, after the records."""
+
+
+NO_FILE: Final = SharedFile()
 
 
 def encode_row(record: Record) -> bytes:
