@@ -71,6 +71,7 @@ if TYPE_CHECKING:
 
     from trio_gossip._model.events import Event
     from trio_gossip._model.members import Member
+    from trio_gossip._runtime.finding.finder import Finder
     from trio_gossip._runtime.store.opening import MemberStore
     from trio_gossip.engine._service import Service
     from trio_gossip.services._confirm.gaps import Gap
@@ -88,6 +89,9 @@ class Features:
         wall: The member's wall clock.
         store_path: The file of the member's store, or None.
     """
+
+    _search: Finder
+    """Needs the engine and the calls, so it is built last, and added before the member runs."""
 
     def __init__(
         self, host: DriverHost, wall: WallClock, store_path: str | PathLike[str] | None
@@ -116,11 +120,12 @@ class Features:
             self.readiness,
             draining=self.draining,
             wait_for_peers=self._wait_for_peers,
+            silent_seeds=self._unanswered_seeds,
             stored=None if store is None else store.jobs,
             catch_up=self._fetch_job_writes,
         )
         self.history.forgetters.append(self.jobs.forget_member)
-        self.rpc_server = RpcServer(host, self.readiness, self.draining)
+        self.rpc_server = RpcServer(host, self.readiness, self.draining, self._ask_peers)
 
         # These register with the drain, which keeps them alive.
         self.draining.add_listener(self.readiness.set_leaving)
@@ -227,6 +232,11 @@ class Features:
             return nullcontext()
         return self._member_store.open(self.state, self.jobs, self.expiring.mesh, self.draining)
 
+    def add_search(self, finder: Finder) -> None:
+        """Add the feature that finds the cluster, which calls and jobs consult."""
+        self._search = finder
+        self.add(finder)
+
     # -- what the engine is built with ----------------------------------------------------
 
     def create_services(self) -> list[Service]:
@@ -297,6 +307,12 @@ class Features:
             _, key = slot
             writer = "" if after is None else after.writer
             observer.key_changed(scope, key, writer, is_gone=after is None)
+
+    def _unanswered_seeds(self) -> list[str]:
+        return self._search.unanswered_seeds()
+
+    async def _ask_peers(self) -> None:
+        await self._search.ask_peers()
 
     def _writes_progressed(self) -> None:
         self.confirmer.wake()

@@ -100,7 +100,7 @@ async def test_each_once_only_job_is_named_if_its_runs_overlap(gossip_network, n
 
 async def test_only_once_only_jobs_are_all_named(autojump_clock):
     host = Mock()
-    reports = Reports(host, Mock())
+    reports = Reports(host, Mock(), list)
 
     def count_lines(prefix, *, is_once):
         host.reset_mock()

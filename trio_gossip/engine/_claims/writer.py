@@ -112,16 +112,15 @@ class TableWriter:
     some of them write entries.
     """
 
-    before_arrival: Callable[[str | None], None]
-    """Called before a process that joins or returns is written. The argument is its name if it
-    replaces another process in the table, and otherwise None.
-    """
-
     keepers: Sequence[MemberStateKeeper]
     """The components to notify when an entry is reaped."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: Context, before_arrival: Callable[[str | None], None]) -> None:
         self._context = context
+        self._before_arrival = before_arrival
+        """Called before a process that joins or returns is written. The argument is its name if it
+        replaces another process in the table, and otherwise None.
+        """
         self.suspicions: dict[str, BaseSuspicion] = {}
         """The suspicion of each suspect, by name."""
         self.written = HostIndex()
@@ -169,9 +168,9 @@ class TableWriter:
             reason = Reason.TAKEOVER
 
         if before is not None and is_different_process(member, before):
-            self.before_arrival(name)
+            self._before_arrival(name)
         elif has_joined:
-            self.before_arrival(None)
+            self._before_arrival(None)
         if state is not MemberState.SUSPECT and name in self.suspicions:
             self.drop_suspicion(name)
         if entry is None:
