@@ -3,8 +3,7 @@
 import pytest
 import trio
 
-from tests.runtime.feature_host import FeatureHost
-from trio_gossip._runtime.quorum import Quorum
+from tests.runtime.scripted_cluster import ScriptedCluster
 from trio_gossip._runtime.readiness import Hold
 
 LEASE = 3.0
@@ -21,17 +20,15 @@ LEASE = 3.0
 async def test_a_member_votes_for_a_loopback_address_only_if_it_runs_elsewhere(
     nursery, autojump_clock, own, listed, is_ready
 ):
-    me = FeatureHost(nursery, own, quorum=[listed])
-    nursery.start_soon(Quorum(me, me.readiness, lambda witnesses: None).run)
+    me = await ScriptedCluster.start(nursery, host=own, quorum=[listed])
     await trio.sleep(2 * LEASE)
-    assert me.readiness.is_ready == is_ready
+    assert me.cluster.is_ready == is_ready
 
 
 async def test_a_member_catches_up_once_for_a_lease_and_before_it_serves(nursery, autojump_clock):
-    me = FeatureHost(nursery, "10.0.0.1", quorum=["10.0.0.1"])
+    me = await ScriptedCluster.start(nursery, quorum=["10.0.0.1"])
     was_ready = []
-    quorum = Quorum(me, me.readiness, lambda witnesses: was_ready.append(me.readiness.is_ready))
-    nursery.start_soon(quorum.run)
+    me.features.expiring.mesh.catch_up = lambda witnesses: was_ready.append(me.cluster.is_ready)
     await trio.sleep(3 * LEASE)
     assert was_ready == [False]
 
@@ -39,19 +36,19 @@ async def test_a_member_catches_up_once_for_a_lease_and_before_it_serves(nursery
 async def test_a_lease_does_not_make_a_member_ready_that_is_still_catching_up(
     nursery, autojump_clock
 ):
-    me = FeatureHost(nursery, "10.0.0.1", quorum=["10.0.0.1"])
-    quorum = Quorum(me, me.readiness, lambda witnesses: me.readiness.set(Hold.STATE, "fetching"))
-    nursery.start_soon(quorum.run)
+    me = await ScriptedCluster.start(nursery, quorum=["10.0.0.1"])
+    readiness = me.features.readiness
+    me.features.expiring.mesh.catch_up = lambda witnesses: readiness.set(Hold.STATE, "fetching")
     await trio.sleep(2 * LEASE)
-    assert me.readiness.has_lease() is True
-    assert me.readiness.is_ready is False
+    assert readiness.has_lease() is True
+    assert me.cluster.is_ready is False
 
 
 async def test_a_member_that_has_stopped_is_not_ready(nursery):
-    me = FeatureHost(nursery)
-    assert me.readiness.is_ready
-    me.stopped = True
-    assert not me.readiness.is_ready
+    me = await ScriptedCluster.start(nursery)
+    assert me.cluster.is_ready
+    await me.stop()
+    assert not me.cluster.is_ready
 
 
 @pytest.mark.parametrize(
@@ -60,7 +57,8 @@ async def test_a_member_that_has_stopped_is_not_ready(nursery):
 async def test_a_member_is_established_only_since_it_has_its_cluster(
     nursery, autojump_clock, hold, seconds
 ):
-    readiness = FeatureHost(nursery).readiness
+    me = await ScriptedCluster.start(nursery)
+    readiness = me.features.readiness
     readiness.set(hold, "held")
     await trio.sleep(10)
     readiness.set(hold, None)
@@ -68,7 +66,8 @@ async def test_a_member_is_established_only_since_it_has_its_cluster(
 
 
 async def test_an_unread_store_is_blamed_only_once_the_join_has_not_made_up_for_it(nursery):
-    readiness = FeatureHost(nursery).readiness
+    me = await ScriptedCluster.start(nursery)
+    readiness = me.features.readiness
     readiness.set(Hold.STORE, "unread")
     readiness.set(Hold.JOINING, "joining")
     assert readiness.cause == "joining"

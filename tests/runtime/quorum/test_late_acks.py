@@ -1,13 +1,15 @@
 """Which acks count for a lease, and from when."""
 
+from functools import partial
+
 import pytest
 import trio
 
 from tests.clocks import START
-from tests.runtime.feature_host import FeatureHost
 from tests.runtime.quorum.test_quorum import HOSTS, LEASE, site
-from trio_gossip import Address, Member, MemberState, PeerUnreachableError
-from trio_gossip._runtime.quorum import Quorum
+from tests.runtime.scripted_cluster import ScriptedCluster
+from trio_gossip import PeerUnreachableError
+from trio_gossip.codec.messages import Ack, Ping
 
 
 @pytest.mark.long
@@ -41,15 +43,18 @@ async def test_a_programs_ping_keeps_its_timeout(gossip_network):
 
 async def hold_lease(nursery):
     """Get a lease at START. Return the readiness, and each ping's ack by its seconds since then."""
+
+    def keep_ack(message):
+        if isinstance(message, Ping):
+            acks[trio.current_time() - START] = partial(peer.send, Ack(message.sequence))
+
     acks = {}
-    me = FeatureHost(nursery, HOSTS[1], quorum=HOSTS[:1])
-    me.engine.peers["a"] = Member("a", Address(HOSTS[0], 7946), MemberState.ALIVE, 1)
-    me.engine.ping = None
-    me.start_command = lambda *_, on_success: acks.update({trio.current_time() - START: on_success})
-    nursery.start_soon(Quorum(me, me.readiness, lambda witnesses: None).run)
+    me = await ScriptedCluster.start(nursery, host=HOSTS[1], quorum=HOSTS[:1])
+    peer = me.add("a", host=HOSTS[0], capabilities=0)
+    peer.receive = keep_ack
     await trio.sleep(0.1)
     acks[0]()
-    return me.readiness, acks
+    return me.features.readiness, acks
 
 
 @pytest.mark.parametrize(("delay", "ends_at"), [(1.4, 1 + LEASE), (1.6, LEASE)])
@@ -57,7 +62,8 @@ async def test_only_a_timely_ack_extends_the_lease_at_once_and_from_its_ping(
     nursery, autojump_clock, delay, ends_at
 ):
     readiness, acks = await hold_lease(nursery)
-    await trio.sleep_until(START + 1 + delay)
+    await trio.sleep_until(START + 1 + delay - 0.2)
+    autojump_clock.jump(0.2)  # a pause, in which the ping does not time out
     acks[1]()
     assert readiness.lease_ends_at == START + ends_at
 

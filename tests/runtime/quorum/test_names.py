@@ -6,10 +6,10 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from tests.runtime.feature_host import FeatureHost
 from tests.runtime.quorum.test_quorum import HOSTS, LEASE, site
-from trio_gossip import Address
-from trio_gossip._runtime.quorum import Quorum
+from trio_gossip import Address, Config, serve_cluster
+from trio_gossip.transport import TransportWrapper
+from trio_gossip_transports import MemoryNetwork
 
 NAMES = ["web-1", "web-2", "web-3"]
 BRIDGE = "172.17.0.1"
@@ -76,15 +76,21 @@ async def test_a_second_host_with_the_referees_answer_stops_in_a_partition(netwo
 async def test_a_name_with_many_addresses_makes_only_its_own_host_the_referee(
     nursery, autojump_clock, listened_on, answer, is_referee
 ):
-    async def resolve(address):
-        return [Address(host, address.port) for host in answer]
+    class Host(TransportWrapper):
+        locator = None  # until the member has started, so that it does not search for others
 
+        async def resolve(self, address):
+            if address.host != "web-1":
+                return [address]
+            await trio.sleep(0.1)
+            return [Address(host, address.port) for host in answer]
+
+    transport = Host(MemoryNetwork().transport("me"))
+    config = Config.lan(name="me", quorum=["web-1"], advertise=Address(listened_on[0], 7946))
+    me = await nursery.start(serve_cluster, config, transport)
     local = {*listened_on, BRIDGE, "127.0.0.1"}
-    me = FeatureHost(nursery, listened_on[0], quorum=["web-1"])
-    me.transport.resolve = resolve
-    me.transport.locator = SimpleNamespace(
+    transport.locator = SimpleNamespace(
         is_own=listened_on.__contains__, is_local=local.__contains__
     )
-    nursery.start_soon(Quorum(me, me.readiness, lambda witnesses: None).run)
     await trio.sleep(2 * LEASE)
-    assert me.readiness.is_ready == is_referee
+    assert me.is_ready == is_referee

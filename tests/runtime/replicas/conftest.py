@@ -1,4 +1,4 @@
-"""The fixtures of the tests that play a replica's surroundings."""
+"""The fixtures of the tests that play a replica's peers."""
 
 import pytest
 
@@ -6,10 +6,22 @@ from tests.runtime.replicas.scripted import Holder, Store
 
 
 @pytest.fixture
-async def me(nursery):
-    return Holder(nursery)
+def store():
+    return Store()
 
 
 @pytest.fixture
-def store():
-    return Store()
+def settings():
+    """Return the member's further settings. A test changes them by a parameter of this name."""
+    return {}
+
+
+@pytest.fixture
+def location(request):
+    """Give the member a store only if the test takes the fixture ``store``."""
+    return request.getfixturevalue("store").location if "store" in request.fixturenames else None
+
+
+@pytest.fixture
+async def me(nursery, location, settings):
+    return await Holder.start(nursery, store=location, **settings)

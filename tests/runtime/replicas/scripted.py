@@ -1,20 +1,17 @@
-"""The replicas of one member, without an engine or a network. The test plays the peers."""
+"""A real member with one replica. The test plays its peers."""
 
-import math
-from types import SimpleNamespace
+from functools import partial
 from typing import NamedTuple
 
-import attrs
 import trio
 from trio.testing import wait_all_tasks_blocked
 
 from tests.clocks import START
-from tests.runtime.feature_host import FeatureHost, ScriptedEngine
-from tests.runtime.replicas.deployment import NEVER, Process
-from trio_gossip import Address, Member, MemberState
-from trio_gossip._runtime.replicas.peers import Peers
-from trio_gossip._runtime.replicas.program import Program, run_here
-from trio_gossip._runtime.replicas.registry import Replicas
+from tests.runtime.replicas.deployment import Process
+from tests.runtime.scripted_calls import call, serve_calls
+from tests.runtime.scripted_cluster import ScriptedCluster
+from trio_gossip._runtime.readiness import Hold
+from trio_gossip._runtime.replicas.program import run_here
 from trio_gossip._runtime.store.file import StoreFile
 from trio_gossip._runtime.store.snapshots import Snapshots
 from trio_gossip._runtime.store.table import Batch
@@ -22,14 +19,19 @@ from trio_gossip.services._replicas.saving import Save
 from trio_gossip.services._replicas.wire import (
     Status,
     Verb,
+    announcement_topic,
     decode_request,
     decode_response,
     digest_of,
     encode,
+    wire_name,
 )
 from trio_gossip.testing.kit.disk import MemoryFile
 
-NAME = "words"
+NAME = "sets"
+"""A name for which the members rank in this order: top, me, a, b, c."""
+
+NEWS = announcement_topic(NAME)
 FAILURE = encode(Status.FAILED, b"KeyError: oops")
 PATIENCE = 20
 """Seconds after which a wait for the store is reported."""
@@ -52,21 +54,25 @@ class Peer(Process):
     """A peer that follows the protocol, unless the test says otherwise.
 
     Attributes:
-        responses: The bytes or the exception for each verb that gets no ordinary response.
+        node: Its ``ScriptedPeer``, which makes the claims.
+        responses: The bytes or the ``Failure`` for each verb that gets no ordinary response.
         delays: The seconds that the response to a verb takes.
     """
 
-    def __init__(self, name, words, status):
-        super().__init__(name, words)
+    def __init__(self, node, words, status, calls):
+        super().__init__(node.name, words)
+        self.node = node
         self.status = status
         self.responses = {}
         self.delays = {}
+        self._calls = calls
+        node.serve = partial(serve_calls, self._respond)
 
-    async def respond(self, verb, body):
+    async def _respond(self, request):
+        verb, body = decode_request(request.payload)
+        self._calls.append(Call(self.name, verb, body, trio.current_time() - START))
         await trio.sleep(self.delays.get(verb, 0))
         if verb in self.responses:
-            if isinstance(self.responses[verb], Exception):
-                raise self.responses[verb]
             return self.responses[verb]
         if verb in (Verb.PUSH, Verb.REPAIR, Verb.HAND_OVER):
             self.merge(body)
@@ -75,110 +81,15 @@ class Peer(Process):
         return encode(self.status)
 
 
-class Engine(ScriptedEngine):
-    """An engine whose ``peers`` include those that have gone."""
-
-    def members(self, *, all):  # noqa: A002 - the engine's name
-        return [member for member in super().members() if all or member.is_active]
-
-
-class Client:
-    """An RPC client that records its calls, and passes them to scripted peers."""
-
-    def __init__(self):
-        self.peers = {}
-        self.calls = []
-        self.reads = 0
-
-    async def ask(self, member, _handler, request):
-        verb, body = decode_request(request)
-        self.calls.append(Call(member.name, verb, body, trio.current_time() - START))
-        return await self.peers[member.name].respond(verb, body)
-
-    def reads_from(self, _peer):
-        return self.reads
-
-
-class Hub:
-    """A hub that is also its only subscription."""
-
-    def __init__(self):
-        self.published = []
-        self.is_closed = False
-        self._sender, self._receiver = trio.open_memory_channel(math.inf)
-
-    def publish(self, topic, _payload):
-        self.published.append(topic)
-
-    def subscribe(self, *_, gaps):
-        return self
-
-    def close(self):
-        self.is_closed = True
-
-    async def deliver(self, *items):
-        for item in items:
-            self._sender.send_nowait(item)
-        await wait_all_tasks_blocked()
-
-    def __aiter__(self):
-        return self
-
-    async def __anext__(self):
-        """Return an item that has arrived without letting other tasks run, as a real one may."""
-        arrived = self._pop_arrived(1)
-        return arrived[0] if arrived else await self._receiver.receive()
-
-    def _pop_arrived(self, limit):
-        count = min(limit, self._receiver.statistics().current_buffer_used)
-        return [self._receiver.receive_nowait() for _ in range(count)]
-
-
-class Drain:
-    """A drain with at most one output, whose ``count``, ``flush`` and ``risk`` it exposes."""
-
-    def __init__(self):
-        self.has_begun = False
-        self.is_final = False
-        self.is_working = False
-        self.count = self.flush = self.risk = None
-        self._listeners = []
-
-    def add_listener(self, listener):
-        self._listeners.append(listener)
-
-    def add_cutter(self, _cut):
-        pass
-
-    def add_output(self, _kind, count, flush, describe_risk):
-        self.count = count
-        self.flush = flush
-        self.risk = describe_risk
-
-    def set_closed(self, is_closed):
-        self.has_begun = is_closed
-        for listener in self._listeners:
-            listener(is_closed)
-
-    async def finish(self):
-        """Begin the drain if it has not begun, and make its last flush."""
-        if not self.has_begun:
-            self.set_closed(True)
-        self.is_working = False
-        with trio.fail_after(60):
-            await self.flush()
-
-
 class Store:
-    """A store in memory, which stands in for its keeper too.
+    """A file in memory, which other processes use too.
 
     Attributes:
-        transactions: How many transactions have begun.
+        transactions: How many transactions the replica's saver has begun.
         error: What each transaction raises, or None.
     """
 
     def __init__(self):
-        self.replicas = []
         self.is_locked = False
         self.error = None
         self.transactions = 0
@@ -187,13 +98,14 @@ class Store:
         self.file.write(Batch([], []))
 
     def _on_transaction(self):
-        self.transactions += 1
+        if trio.lowlevel.in_trio_task() and trio.lowlevel.current_task().name.endswith("Saver.run"):
+            self.transactions += 1
         if self.error is not None:
             raise self.error
         return self.is_locked
 
-    def open_snapshots(self, name=NAME, *, on_delay=lambda _: None, member="me"):
-        return Snapshots(self.file, name, member, PATIENCE, on_delay)
+    def open_snapshots(self, member="me"):
+        return Snapshots(self.file, NAME, member, PATIENCE, lambda _: None)
 
     async def save(self, snapshot, *replaced, member="stranger", expected=None):
         """Save a snapshot in place of others, as another process does."""
@@ -205,89 +117,91 @@ class Store:
         return set(snapshots.values())
 
 
-class Holder(FeatureHost):
+class Holder(ScriptedCluster):
     """The member ``me``, whose program has a set of words.
 
     Attributes:
-        ranking: The active members in order of rank. Each new peer comes last.
-        topics: What each warning is rate-limited by.
+        calls: The requests that its peers have received.
+        work: The amount of accepted work, for which a drain waits.
     """
 
-    def __init__(self, nursery, **settings):
-        super().__init__(nursery, **{"push_pull_interval": NEVER} | settings)
-        self.engine = Engine("10.0.0.1")
-        self.readiness = SimpleNamespace(cause=None)
-        self.ranking = ["me"]
-        self.topics = []
+    def __init__(self, nursery):
+        super().__init__(nursery)
         self.process = Process("me")
-        self.client = Client()
-        self.hub = Hub()
-        self.drain = Drain()
         self.replicator = None
-        self._handlers = {}
-        ranked = SimpleNamespace(names=self.ranking, owners=lambda _, count: self.ranking[:count])
-        ownership = SimpleNamespace(ranking=lambda _: ranked)
-        self.server = SimpleNamespace(readiness=self.readiness, is_closed=False, add=self._add)
-        topics = SimpleNamespace(load=lambda: self.hub)
-        self.peers = Peers(self, ownership, self.client, NAME)
-        self.replicas = Replicas(
-            self, ownership, topics, self.drain, client=self.client, server=self.server
+        self.calls = []
+        self.work = 0
+
+    @property
+    def failures(self):
+        """The counters of the replica's and the store's failures."""
+        names = "replica_delta_failed", "replica_exchange_failed", "store_failed"
+        return {name: count for name, count in self.counters.items() if name in names}
+
+    def add_peer(self, name, *words, status=Status.HOLDING):
+        """Add a peer that serves only calls."""
+        return Peer(self.add(name, capabilities=0), words, status, self.calls)
+
+    def set_unready(self, cause):
+        self.features.readiness.set(Hold.JOINING, cause)
+
+    async def replicate(self, seconds=60, *, is_required=True, run=run_here):
+        functions = self.process.snapshot, self.process.merge
+        self.replicator = await self.cluster._replicate(
+            NAME, *functions, run, seconds=seconds, required=is_required, save=None
         )
 
-    def _add(self, name, handler, _concurrency):
-        assert name not in self._handlers
-        self._handlers[name] = handler
-
-    def remark(self, remark, error=None):
-        super().remark(remark)
-        self.topics.append(remark.topic)
-
-    def add(self, name, *words, status=Status.HOLDING):
-        """Add a peer, without an event."""
-        self.engine.peers[name] = Member(name, Address(name, 1), MemberState.ALIVE, 1, life=1)
-        self.ranking.append(name)
-        self.client.peers[name] = Peer(name, words, status)
-        return self.client.peers[name]
-
-    def change(self, name, event=None, **fields):
-        """Change a peer's entry, and report that with a kind of event, if one is given."""
-        member = self.engine.peers[name] = attrs.evolve(self.engine.peers[name], **fields)
-        if member.is_active and name not in self.ranking:
-            self.ranking.append(name)
-        if not member.is_active and name in self.ranking:
-            self.ranking.remove(name)
-        if event is not None:
-            self.replicas.member_changed(event(member))
-
-    async def start(self, seconds=60, *, is_required=True, store=None, run=run_here):
-        program = Program(self, NAME, self.process.snapshot, self.process.merge, run)
-        self.replicator = await self.replicas.start(
-            program, seconds, is_required=is_required, store=store
-        )
-
-    async def hold(self, *peers, store=None):
+    async def hold(self, *peers):
         """Load an empty state that all peers hold, and forget the calls of the first repair."""
-        added = [self.add(name) for name in peers]
-        await self.start(store=store)
+        added = [self.add_peer(name) for name in peers]
+        await self.replicate()
         await trio.sleep(1.5)
-        self.client.calls.clear()
+        self.calls.clear()
         return added
 
-    async def keep_loading(self, store=None):
+    async def keep_loading(self):
         """Start a replica that cannot load, because the member is not ready."""
-        self.readiness.cause = "joining"
-        await self.start(0.125, is_required=False, store=store)
-        self.remarks.clear()
+        self.set_unready("joining")
+        await self.replicate(0.125, is_required=False)
+        self.warnings.clear()
+
+    async def begin_drain(self):
+        """Begin a drain that waits in its first stage until ``end_work``."""
+        self.work = 1
+        self.features.draining.add_intake("work", lambda: self.work)
+        self.nursery.start_soon(self.features.draining.drain)
+        await wait_all_tasks_blocked()
+
+    def end_work(self):
+        self.work = 0
+        self.features.draining.wake()
+
+    async def drain(self):
+        """Begin a drain if none has begun, and wait for its end."""
+        self.end_work()
+        await self.features.draining.drain()
+
+    def listen(self):
+        """Return a list that gets an entry for each announcement from now on."""
+
+        async def collect(messages):
+            async for message in messages:
+                announced.append(message.topic)
+
+        announced = []
+        self.nursery.start_soon(collect, self.cluster.subscribe(NEWS))
+        return announced
 
     async def serve(self, verb, body=b"", sender="a"):
         """Return the status and the body of the response to a peer's request."""
-        (handler,) = self._handlers.values()
         payload = encode(verb, body) if isinstance(verb, Verb) else verb
-        return decode_response(await handler(SimpleNamespace(sender=sender, payload=payload)))
+        response = await call(self, sender, wire_name(NAME), payload)
+        await wait_all_tasks_blocked()
+        return decode_response(response)
 
     def sent(self):
         """Return the peer and the verb of each call that has asked for more than a status."""
-        return [call[:2] for call in self.client.calls if call.verb is not Verb.STATUS]
+        return [call[:2] for call in self.calls if call.verb is not Verb.STATUS]
 
     def times_of(self, verb):
-        return [call.at for call in self.client.calls if call.verb is verb]
+        return [call.at for call in self.calls if call.verb is verb]

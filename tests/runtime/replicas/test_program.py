@@ -3,10 +3,12 @@
 import threading
 
 import pytest
+import trio
 from trio.testing import assert_checkpoints
 
-from tests.runtime.replicas.scripted import Holder, snapshot_of
+from tests.runtime.replicas.scripted import NAME, snapshot_of
 from trio_gossip import LocalProtocolError
+from trio_gossip._runtime.driver import REMARK_SECONDS
 from trio_gossip._runtime.replicas import program as program_module
 from trio_gossip._runtime.replicas.program import WARNING_SHARE, Program, run_here, thread_runner
 
@@ -18,7 +20,7 @@ class Panic(BaseException):
 
 
 def program_of(me, snapshot=None, merge=None, run=run_here):
-    return Program(me, "words", snapshot or me.process.snapshot, merge or me.process.merge, run)
+    return Program(me.driver, NAME, snapshot or me.process.snapshot, merge or me.process.merge, run)
 
 
 def raising(error):
@@ -65,12 +67,13 @@ async def test_a_result_of_the_wrong_type_is_an_error(me):
         await program_of(me, snapshot=bytearray).snapshot()
 
 
-async def test_a_snapshot_is_logged_near_its_limit_and_refused_at_it():
-    me = Holder(None, message_bytes_max=LIMIT)
+@pytest.mark.parametrize("settings", [{"message_bytes_max": LIMIT}])
+async def test_a_snapshot_is_logged_near_its_limit_and_refused_at_it(me, autojump_clock):
     near = round(WARNING_SHARE * LIMIT)
     for size, warnings in [(near - 1, 0), (near, 1), (LIMIT - 1, 2)]:
         assert len(await program_of(me, bytes(size).strip).snapshot()) == size
-        assert len(me.remarks) == warnings
+        assert len(me.warnings) == warnings
+        await trio.sleep(REMARK_SECONDS + 1)
     too_large = program_of(me, lambda: bytes(LIMIT))
     assert len(await too_large.snapshot_of_any_size()) == LIMIT
     with pytest.raises(LocalProtocolError, match=f"has {LIMIT} bytes"):
@@ -105,23 +108,23 @@ async def test_deltas_are_merged_in_order_and_in_slices_of_time(me, monkeypatch)
     with assert_checkpoints():
         await program.merge_deltas([b"1", b"2", b"3", b"4", b"5"])
     assert steps == [[b"1", b"2"], [b"3", b"4"], [b"5"]]
-    assert me.remarks == []
+    assert me.warnings == []
 
 
 async def test_each_delta_that_fails_is_counted_and_holds_up_no_other(me):
     await program_of(me).merge_deltas([b"", b"delta word", b""])
     assert me.process.words == {b"word"}
-    assert me.counters == {"replica_delta_failed": 2}
-    assert me.remarks == ["replica 'words' could not merge a delta"]
+    assert me.failures == {"replica_delta_failed": 2}
+    assert me.warnings == ["replica 'sets' could not merge a delta"]
 
 
 async def test_deltas_for_a_closed_loop_count_as_one_failure(me):
     await program_of(me, run=raising(RuntimeError("closed"))).merge_deltas([b"1", b"2"])
-    assert me.counters == {"replica_delta_failed": 1}
+    assert me.failures == {"replica_delta_failed": 1}
 
 
 async def test_a_failure_is_logged_with_its_detail_but_rate_limited_without(me):
-    program_of(me).report_failure("has failed", ValueError("why"))
-    assert me.remarks == ["replica 'words' has failed: why"]
-    assert me.topics == ["replica 'words' has failed"]
-    assert me.counters == {"replica_exchange_failed": 1}
+    for detail in ("why", "another reason"):
+        program_of(me).report_failure("has failed", ValueError(detail))
+    assert me.warnings == ["replica 'sets' has failed: why"]
+    assert me.failures == {"replica_exchange_failed": 2}

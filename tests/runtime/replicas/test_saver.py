@@ -5,8 +5,8 @@ import trio
 
 from tests.clocks import START
 from tests.runtime.replicas.deployment import Process
-from tests.runtime.replicas.scripted import NAME, PATIENCE, Holder, snapshot_of
-from trio_gossip import CallTimeoutError, LocalProtocolError, MemberState
+from tests.runtime.replicas.scripted import NAME, PATIENCE, snapshot_of
+from trio_gossip import CallTimeoutError, LocalProtocolError
 from trio_gossip._runtime.replicas.saver import FIRST_READ_SECONDS
 from trio_gossip._runtime.store import snapshot_table
 from trio_gossip._runtime.store.file import StoreFile
@@ -19,6 +19,11 @@ EMPTY = snapshot_of()
 OLD = snapshot_of(b"old")
 OURS = snapshot_of(b"ours")
 THEIRS = snapshot_of(b"theirs")
+
+
+def saver_of(me):
+    (saver,) = me.features.store.replicas
+    return saver
 
 
 # -- starting ---------------------------------------------------------------------------
@@ -46,44 +51,42 @@ async def test_a_start_waits_for_the_saved_state_however_slow_its_merge_is(
         return function()
 
     await store.save(OLD)
-    me.add("a")
-    await me.start(store=store, run=run)
+    me.add_peer("a")
+    await me.replicate(run=run)
     assert me.times_of(Verb.PULL) == [10]
 
 
 async def test_a_locked_file_delays_the_load_from_a_holder_only_briefly(me, autojump_clock, store):
     store.is_locked = True
-    me.add("a")
-    await me.start(store=store)
+    me.add_peer("a")
+    await me.replicate()
     assert (me.replicator.loaded_from, trio.current_time() - START) == ("a", FIRST_READ_SECONDS)
 
 
 async def test_a_locked_file_does_not_pass_for_an_empty_one(me, autojump_clock, store):
     store.is_locked = True
     with pytest.raises(CallTimeoutError, match=r"gossip\.db has not been read"):
-        await me.start(2, store=store)
+        await me.replicate(2)
     await trio.sleep(PAUSE_SECONDS)
-    assert store.replicas == []
+    assert me.features.store.replicas == []
 
 
 async def test_a_member_that_is_not_ready_does_not_load_from_its_file_alone(
     me, autojump_clock, store
 ):
-    me.readiness.cause = "joining"
+    me.set_unready("joining")
     await store.save(OLD)
     me.process.words = {b"ours"}
     with pytest.raises(CallTimeoutError, match="joining"):
-        await me.start(1.5 * PAUSE_SECONDS, store=store)
+        await me.replicate(1.5 * PAUSE_SECONDS)
     assert await store.saved() == {OLD}
 
 
-async def test_a_saved_state_that_is_too_large_to_send_fails_the_start(
-    nursery, autojump_clock, store
-):
-    me = Holder(nursery, message_bytes_max=100_000)
+@pytest.mark.parametrize("settings", [{"message_bytes_max": 100_000}])
+async def test_a_saved_state_that_is_too_large_to_send_fails_the_start(me, autojump_clock, store):
     await store.save(snapshot_of(b"x" * 100_000))
     with pytest.raises(LocalProtocolError, match="must be smaller"):
-        await me.start(store=store)
+        await me.replicate()
 
 
 async def test_a_start_that_rejects_a_saved_snapshot_says_who_has_saved_it(
@@ -92,19 +95,19 @@ async def test_a_start_that_rejects_a_saved_snapshot_says_who_has_saved_it(
     await store.save(OLD)
     me.process.failing = {"merge"}
     with pytest.raises(ZeroDivisionError) as caught:
-        await me.start(store=store)
+        await me.replicate()
     assert caught.value.__notes__[0].startswith("stranger has saved this snapshot")
 
 
 async def test_a_rejected_snapshot_keeps_a_lone_member_loading(me, autojump_clock, store):
     store.is_locked = True
-    await me.start(0.125, is_required=False, store=store)
+    await me.replicate(0.125, is_required=False)
     store.is_locked = False
     await store.save(OLD)
     me.process.failing = {"merge"}
     await trio.sleep(2 * PAUSE_SECONDS)
     assert not me.replicator.is_loaded
-    assert store.replicas[0].why_unmerged.startswith("merge has not accepted the state")
+    assert saver_of(me).why_unmerged.startswith("merge has not accepted the state")
     assert OLD in await store.saved()
 
 
@@ -112,18 +115,18 @@ async def test_a_rejected_snapshot_keeps_a_lone_member_loading(me, autojump_cloc
 
 
 async def test_a_snapshot_that_is_rejected_later_stays_and_is_tried_once(me, autojump_clock, store):
-    await me.hold(store=store)
+    await me.hold()
     await store.save(THEIRS)
     me.process.failing = {"merge"}
     me.process.words = {b"ours"}
     await trio.sleep(2 * PAUSE_SECONDS)
     assert await store.saved() == {OURS, THEIRS}
-    assert me.remarks == ["replica 'words' could not merge a saved snapshot: me cannot merge"]
-    assert store.replicas[0].why_unmerged is None
+    assert me.warnings == ["replica 'sets' could not merge a saved snapshot: me cannot merge"]
+    assert saver_of(me).why_unmerged is None
 
 
 async def test_an_idle_replica_makes_one_transaction_in_a_pause(me, autojump_clock, store):
-    await me.hold(store=store)
+    await me.hold()
     store.transactions = 0
     await trio.sleep(3 * PAUSE_SECONDS)
     assert store.transactions == 3
@@ -134,20 +137,20 @@ async def test_a_strangers_snapshot_is_folded_in_and_announced_if_it_adds_someth
     me, autojump_clock, store, words, announcements
 ):
     me.process.words = {b"ours"}
-    await me.hold(store=store)
+    await me.hold()
+    announced = me.listen()
     await store.save(snapshot_of(*words))
     await trio.sleep(PAUSE_SECONDS)
     assert await store.saved() == {snapshot_of(b"ours", *words)}
-    assert len(me.hub.published) == announcements
+    assert len(announced) == announcements
 
 
 @pytest.mark.parametrize(("saver", "rests"), [("a", True), ("left", False), ("me", False)])
 async def test_only_the_save_of_an_active_peer_spares_this_member_one(
     me, autojump_clock, store, saver, rests
 ):
-    await me.hold("a", "left", store=store)
-    me.change("left", state=MemberState.LEFT)
-    me.engine.peers["me"] = me.engine.local
+    _, leaver = await me.hold("a", "left")
+    leaver.node.leave()
     await store.save(THEIRS, EMPTY, member=saver)
     await trio.sleep(PAUSE_SECONDS)
     assert me.process.words == (set() if rests else {b"theirs"})
@@ -164,14 +167,14 @@ async def test_a_save_that_loses_a_race_is_repeated_unless_a_peer_has_won(
         return OURS if me.process.words else EMPTY
 
     me.process.snapshot = snapshot
-    await me.hold("a", store=store)
+    await me.hold("a")
     me.process.words = {b"ours"}
     await trio.sleep(PAUSE_SECONDS)
     assert await store.saved() == saved
 
 
 async def test_a_change_takes_one_look_and_one_write(me, autojump_clock, store):
-    await me.hold(store=store)
+    await me.hold()
     me.process.words = {b"ours"}
     store.transactions = 0
     await trio.sleep(PAUSE_SECONDS)
@@ -184,21 +187,22 @@ async def test_a_change_takes_one_look_and_one_write(me, autojump_clock, store):
 async def test_a_failure_to_save_is_a_trouble_until_a_save_works(
     me, autojump_clock, store, error, cause
 ):
-    await me.hold(store=store)
+    await me.hold()
     store.error = error
     me.process.failing = {"snapshot"}
     await trio.sleep(PAUSE_SECONDS)
-    assert store.replicas[0].trouble.startswith(f"replica 'words' is not saved: {cause}")
-    assert (me.counters, me.remarks) == ({"store_failed": 1}, [store.replicas[0].trouble])
+    assert saver_of(me).trouble.startswith(f"replica 'sets' is not saved: {cause}")
+    assert [text for text in me.warnings if "replica" in text] == [saver_of(me).trouble]
+    assert me.failures == {"store_failed": 1 if error is None else 2}  # the disk fails the keys too
     store.error = None
     me.process.failing = set()
     await trio.sleep(PAUSE_SECONDS)
-    assert store.replicas[0].trouble is None
+    assert saver_of(me).trouble is None
 
 
 async def test_an_abandoned_replica_saves_nothing(me, autojump_clock, store):
-    await me.hold(store=store)
-    (saver,) = store.replicas
+    await me.hold()
+    saver = saver_of(me)
     me.process.words = {b"ours"}
     me.replicator.abandon()
     assert await saver.save_now() is None
