@@ -1,7 +1,6 @@
 """What the API's docstrings promise for the less usual arguments, orders and states."""
 
-from types import SimpleNamespace
-
+import attrs
 import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
@@ -12,12 +11,10 @@ from tests.runtime.world import next_of, seed_of, until
 from trio_gossip import (
     AnswerError,
     Call,
-    ClusterShared,
     LocalProtocolError,
     MessageReceived,
     PeerUnreachableError,
 )
-from trio_gossip.services._state.commands import StateBringBack
 from trio_gossip_transports import Key
 
 DOUBLE = Call("double", int, int)
@@ -164,21 +161,19 @@ async def test_the_items_of_the_state_are_those_of_all_members_unless_one_is_nam
     assert [item.owner for item in b.state.items(member="a")] == ["a"]
 
 
-def test_restore_takes_the_named_keys_or_all_and_none_if_one_is_not_set_aside():
-    restored = []
-    driver = SimpleNamespace(
-        stopped=False,
-        state=SimpleNamespace(shared=SimpleNamespace(aside=dict.fromkeys("zyx"))),
-        engine=SimpleNamespace(call_service=None),
-        submit=lambda _function, _service, command: restored.append(command),
-    )
-    driver.features = driver
-    shared = ClusterShared(driver)
+async def test_restore_takes_the_named_keys_or_all_and_none_if_one_is_not_set_aside(world):
+    a = await world.start("a")
+    records = driver_of(a).features.state.shared
+    a.shared.set("template", b"saved")
+    (template,) = records.items()
+    records.aside |= {key: attrs.evolve(template, key=key) for key in "zyxw"}
     with pytest.raises(LocalProtocolError, match="'other'"):
-        shared.restore("x", "other")
-    assert shared.restore("z", "x", "z") == ["x", "z"]
-    assert shared.restore() == ["x", "y", "z"]
-    assert restored == [StateBringBack(["x", "z"]), StateBringBack(["x", "y", "z"])]
+        a.shared.restore("x", "other")
+    assert a.shared.get("x") is None
+    assert a.shared.restore("z", "x", "z") == ["x", "z"]
+    assert [a.shared.get(key) for key in "wxyz"] == [None, b"saved", None, b"saved"]
+    assert a.shared.restore() == ["w", "y"]
+    assert [a.shared.get(key) for key in "wxyz"] == [b"saved"] * 4
 
 
 def test_only_the_first_erasure_of_the_tags_is_reported(monkeypatch):

@@ -1,86 +1,67 @@
 """``forget``, which ends the alerts about a member, against peers that the test plays."""
 
-from types import SimpleNamespace
+from functools import partial
 
 import pytest
 import trio
 
-from trio_gossip import LocalProtocolError, PeerUnreachableError, QuestionRefusedError
-from trio_gossip._api.diagnostics import FORGET, FORGET_SECONDS, FORGETTING_MAX, DiagnosticsMixin
+from tests.drivers import driver_of
+from tests.runtime.scripted_calls import LOST, Failure, call, serve_calls
+from tests.runtime.scripted_cluster import ScriptedCluster
+from tests.runtime.world import until
+from trio_gossip import LocalProtocolError
+from trio_gossip._api.diagnostics import FORGET, FORGET_SECONDS, FORGETTING_MAX
+from trio_gossip._model.failures import Outcome
 
 
-class Node:
-    """A member's diagnostics, with the names that it lists as gone and the peers that it calls.
-
-    A peer is an async function that takes the payload of a call, and returns the response.
-    """
-
-    def __init__(self, listed=(), peers=None, wire="native"):
-        self.listed = set(listed)
-        self.handlers = {}
-        self._peers = peers or {}
-        members = [SimpleNamespace(name=name) for name in ("a", *self._peers)]
-        driver = SimpleNamespace(
-            config=SimpleNamespace(name="a", wire=wire),
-            check_running=trio.lowlevel.checkpoint,
-            engine=SimpleNamespace(members=lambda: members),
-            jobs=SimpleNamespace(forgotten=SimpleNamespace(awaited=set, unreachable=set)),
-            history=SimpleNamespace(forget=self._unlist),
-            rpc_server=SimpleNamespace(add=self._add_handler),
-            rpc_client=SimpleNamespace(ask=self._ask),
-        )
-        driver.features = driver
-        self.forget = DiagnosticsMixin(driver, None).forget
-
-    def _unlist(self, name):
-        was_listed = name in self.listed
-        self.listed.discard(name)
-        return was_listed
-
-    def _add_handler(self, name, handler, _limit):
-        self.handlers[name] = handler
-
-    async def _ask(self, member, name, payload):
-        assert name == FORGET
-        return await self._peers[member.name](payload)
-
-    async def serve(self, payload):
-        return await self.handlers[FORGET](SimpleNamespace(payload=payload))
+@pytest.fixture
+async def me(nursery):
+    """Return the member ``a``, which lists ``zoë`` and ``y`` as gone."""
+    me = await ScriptedCluster.start(nursery, "a")
+    for name in ("zoë", "y"):
+        me.add(name, capabilities=0).leave()
+    return me
 
 
-def failing(error):
-    async def serve(_):
-        raise error
+def add_peer(me, name, response=b"forgotten", seconds=0):
+    """Add a peer. Return a list that gets the time and the payload of each call of ``FORGET``."""
 
-    return serve
-
-
-def slow(seconds):
-    async def serve(payload):
+    async def respond(request):
+        assert request.name == FORGET
+        calls.append((trio.current_time(), request.payload.decode()))
         await trio.sleep(seconds)
-        return await Node("z").serve(payload)
+        return response
 
-    return serve
-
-
-async def test_each_member_says_whether_it_listed_the_name_and_keeps_its_other_names():
-    b = Node(["zoë", "y"])
-    c = Node(["y"])
-    a = Node(["zoë"], {"b": b.serve, "c": c.serve})
-    assert await a.forget("zoë") == {"a": True, "b": True, "c": False}
-    assert (a.listed, b.listed, c.listed) == (set(), {"y"}, {"y"})
-    assert await a.forget("y") == {"a": False, "b": True, "c": True}
+    calls = []
+    me.add(name, capabilities=0).serve = partial(serve_calls, respond)
+    return calls
 
 
-async def test_a_peer_is_none_if_it_refuses_or_is_not_reached():
-    peers = {
-        "busy": failing(QuestionRefusedError("refused")),
-        "down": failing(PeerUnreachableError("no route")),
-        "slow": slow(FORGET_SECONDS - 0.1),
-        "stuck": slow(FORGET_SECONDS + 0.1),
-    }
-    await trio.sleep(1000)  # so that the timeout cannot pass for a deadline
-    assert await Node("z", peers).forget("z") == {
+def listed(member):
+    return {entry.member.name for entry in member.gone()}
+
+
+async def test_each_member_says_whether_it_listed_the_name_and_keeps_its_other_names(me):
+    calls = add_peer(me, "b")
+    add_peer(me, "c", b"")
+    assert await me.cluster.forget("zoë") == {"a": True, "b": True, "c": False}
+    assert listed(me.cluster) == {"y"}
+    assert await me.cluster.forget("zoë") == {"a": False, "b": True, "c": False}
+    assert [name for _, name in calls] == ["zoë", "zoë"]
+
+
+async def test_a_member_tells_a_peer_whether_it_listed_the_name_and_keeps_its_other_names(me):
+    assert await call(me, "b", FORGET, "zoë".encode()) == b"forgotten"
+    assert await call(me, "b", FORGET, "zoë".encode()) == b""
+    assert listed(me.cluster) == {"y"}
+
+
+async def test_a_peer_is_none_if_it_refuses_or_is_not_reached(me):
+    add_peer(me, "busy", Failure(Outcome.BUSY, "refused"))
+    add_peer(me, "down", LOST)
+    add_peer(me, "slow", seconds=FORGET_SECONDS - 0.1)
+    add_peer(me, "stuck", seconds=FORGET_SECONDS + 0.1)
+    assert await me.cluster.forget("y") == {
         "a": True,
         "busy": None,
         "down": None,
@@ -89,32 +70,29 @@ async def test_a_peer_is_none_if_it_refuses_or_is_not_reached():
     }
 
 
-async def test_a_call_beyond_the_limit_waits_for_its_turn_and_gets_the_whole_timeout():
-    starts = []
-
-    async def serve(payload):
-        starts.append(trio.current_time())
-        return await slow(FORGET_SECONDS - 1)(payload)
-
-    peers = {f"peer-{number}": serve for number in range(FORGETTING_MAX + 1)}
-    assert set((await Node("z", peers).forget("z")).values()) == {True}
-    assert starts.count(starts[0]) == FORGETTING_MAX
+async def test_a_call_beyond_the_limit_waits_for_its_turn_and_gets_the_whole_timeout(me):
+    peers = [
+        add_peer(me, f"peer-{number}", seconds=FORGET_SECONDS - 1)
+        for number in range(FORGETTING_MAX + 1)
+    ]
+    assert set((await me.cluster.forget("y")).values()) == {True}
+    starts = [at for calls in peers for at, _ in calls]
+    assert starts.count(min(starts)) == FORGETTING_MAX
 
 
 @pytest.mark.parametrize("wire", ["memberlist", "serf"])
-async def test_on_another_wire_no_peer_is_called_and_no_handler_is_offered(wire):
-    b = Node("z")
-    a = Node("z", {"b": b.serve}, wire)
+async def test_on_another_wire_no_peer_is_called_and_no_handler_is_offered(world, wire):
+    a, b, z = await world.cluster_of("abz", wire=wire)
+    await z.leave()
+    await until(lambda: listed(a) == listed(b) == {"z"})
     assert await a.forget("z") == {"a": True}
-    assert (a.listed, b.listed) == (set(), {"z"})
-    assert a.handlers == {}
+    assert (listed(a), listed(b)) == (set(), {"z"})
+    assert FORGET not in driver_of(a).features.rpc_server.by_name
 
 
-async def test_an_active_member_and_an_invalid_name_are_refused_and_nobody_forgets_them():
-    refusals = {"a": "a is active", "b": "b is active", "": "the name "}
-    b = Node(refusals)
-    a = Node(refusals, {"b": b.serve})
-    for name, message in refusals.items():
+async def test_an_active_member_and_an_invalid_name_are_refused_and_nobody_forgets_them(me):
+    calls = add_peer(me, "b")
+    for name, message in {"a": "a is active", "b": "b is active", "": "the name "}.items():
         with pytest.raises(LocalProtocolError, match=message):
-            await a.forget(name)
-    assert a.listed == b.listed == set(refusals)
+            await me.cluster.forget(name)
+    assert calls == []
