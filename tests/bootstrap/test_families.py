@@ -70,6 +70,7 @@ def test_a_failure_to_open_ipv6_is_logged_once_and_retried(caplog):
 
 LATE_NAME = """
 import socket, trio
+from tests.drivers import driver_of
 from trio_gossip import Keyring, open_member
 
 class Resolver:
@@ -83,7 +84,7 @@ async def main():
     trio.socket.set_custom_hostname_resolver(Resolver())
     keyring = Keyring([bytes(32)])
     async with open_member(join=["seeds.example"], keyring=keyring, leave_linger=0) as member:
-        print(member._driver.transport.local_address, flush=True)
+        print(driver_of(member).transport.local_address, flush=True)
         Resolver.hosts = ["fd00::1", "fd00::2"]
         while {each.address.host for each in member.members()} != {*Resolver.hosts}:
             await trio.sleep(0.05)

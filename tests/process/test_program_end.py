@@ -15,6 +15,7 @@ HEAD = """
 import asyncio, atexit, logging, os, signal, sys, threading, time
 from functools import partial
 from threading import Event, Thread
+from tests.drivers import driver_of
 from trio_gossip import ClusterStoppedError, current_job, open_member, start_member
 
 signal.alarm(50)
@@ -25,7 +26,7 @@ arguments |= dict(tags={"is": "b"}, drain_timeout=300)
 begun = Event()
 
 def wait_for_drain():
-    while not cluster._inside._driver.features.rpc_server.is_closed:
+    while not driver_of(cluster).features.rpc_server.is_closed:
         time.sleep(0.01)
 
 def export():

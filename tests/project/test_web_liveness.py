@@ -7,6 +7,7 @@ import sys
 
 import pytest
 
+from tests.cli.processes import environment
 from tests.drivers import driver_of
 from tests.project.files import ROOT
 from tests.project.pages import DOCS, code_blocks
@@ -88,6 +89,7 @@ import django_app
 import gunicorn_hooks
 from django.test import Client
 from django.urls import path
+from tests.drivers import driver_of
 
 
 async def run_out_of_memory():
@@ -100,8 +102,9 @@ client = Client(raise_request_exception=False, SERVER_NAME="127.0.0.1")
 gunicorn_hooks.post_worker_init(None)
 assert client.get("/livez").status_code == 200
 
-thread = django_app.get_cluster()._thread
-thread.soon(lambda: thread._driver.nursery.start_soon(run_out_of_memory))
+cluster = django_app.get_cluster()
+thread = cluster._thread
+thread.soon(lambda: driver_of(cluster).nursery.start_soon(run_out_of_memory))
 assert thread.ended.exception(60) is not None
 django_app.get_cluster()  # as the next request does
 assert client.get("/livez").status_code == 500
@@ -115,4 +118,5 @@ def test_the_probe_on_threads_fails_although_a_request_has_started_a_new_member(
     (view,) = [block for block in blocks if block.startswith("def livez")]
     # Django's settings can be configured only once in a process.
     command = [sys.executable, "-c", PROBE_DJANGO, view]
-    subprocess.run(command, cwd=DOCS / "examples/frameworks", timeout=120, check=True)
+    folder = DOCS / "examples/frameworks"
+    subprocess.run(command, cwd=folder, env=environment(), timeout=120, check=True)

@@ -30,6 +30,7 @@ HEAD = """
 import asyncio, atexit, ctypes, os, signal, sys, threading, time
 from contextlib import suppress
 from functools import partial
+from tests.drivers import driver_of
 from trio_gossip import Config, open_member, start_member
 from trio_gossip._process import signals
 
@@ -41,7 +42,7 @@ terminate = partial(os.kill, os.getpid(), signal.SIGTERM)
 
 def signal_during_drain(cluster, number):
     def send():
-        while not cluster._inside._driver.features.draining.has_begun:
+        while not driver_of(cluster).features.draining.has_begun:
             time.sleep(0.01)
         signal.pthread_kill(threading.main_thread().ident, number)
     threading.Thread(target=send, daemon=True).start()
@@ -215,8 +216,8 @@ with start_member(**arguments) as cluster:
         """
 async def main():
     async with open_member(**arguments) as cluster:
-        never = partial(cluster._inside._driver.features.draining.wait_until, bool)
-        cluster._inside._driver.features.draining.add_output("stuck", lambda: 1, never)
+        never = partial(driver_of(cluster).features.draining.wait_until, bool)
+        driver_of(cluster).features.draining.add_output("stuck", lambda: 1, never)
         await hold_a_task(cluster)
         signal_during_drain(cluster, signal.SIGINT)
         signal.raise_signal(signal.SIGINT)
