@@ -204,8 +204,9 @@ async def test_a_flush_waits_for_the_replay_of_a_new_topic(pair):
 @pytest.mark.parametrize(("round_trip", "seconds"), [(0.5, 4), (3, 10)])
 async def test_a_distant_subscriber_gets_more_time_but_only_once(me, a, hub, round_trip, seconds):
     me.engine._context.round_trips.record("a", round_trip, is_late=False)
-    await connect(a)
-    hub.publish("t", b"1")
+    a.is_silent = True
+    await connect(a, reads=False)
+    publish(hub)
     for expected in (seconds, RETRY_SECONDS):
         began = trio.current_time()
         assert await hub.confirm() == ("a",)

@@ -97,7 +97,7 @@ async def test_a_topic_that_is_added_after_the_end_is_not_kept(me, hub, ended):
     if ended == "subscription":
         messages.close()
     else:
-        await me.stop()
+        me.driver.stopped = True  # this comes before the end of its subscriptions
     messages.add("t")
     assert not hub.subscriber.by_topic
 

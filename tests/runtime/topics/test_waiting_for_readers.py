@@ -16,7 +16,6 @@ from trio_gossip_transports._memory.links import STREAM_BUFFER_BYTES
 
 HAS_SUBSCRIPTIONS = answers(ServiceAnswer(SUBSCRIBES))
 HAS_NONE = answers(ServiceAnswer(SUBSCRIBES_TO_NOTHING))
-BACKLOG = 2 * STREAM_BUFFER_BYTES
 
 
 async def acknowledge(hub, far):
@@ -83,7 +82,7 @@ async def test_a_flush_gives_up_on_a_subscriber_that_shows_no_progress(me, a, hu
     a.is_silent = True
     await connect(a, reads=False)
     # Its host still accepts time marks, unless the message has filled the buffer.
-    results = start_flush(me, size=1 if takes_marks else BACKLOG)
+    results = start_flush(me, size=1 if takes_marks else 2 * STREAM_BUFFER_BYTES)
     for _ in range(3):
         await trio.sleep(STALLED_SECONDS / 2)
         hub.publisher.tick()
@@ -122,12 +121,15 @@ async def test_a_flush_ends_as_soon_as_its_last_subscriber_leaves(me, a):
 async def test_only_a_join_outdates_the_word_that_a_member_subscribes_to_nothing(
     a, hub, has_left, queries
 ):
-    expect(a, HAS_NONE)
+    async def dial():
+        if has_left:  # its word arrives after its leave
+            a.leave()
+        return await HAS_NONE()
+
+    expect(a, dial)
     for _ in range(2):
         hub.publish("t", b"1")
         await hub.confirm()
-        if has_left:
-            a.leave()
         a.announce(tags={"changed": "yes"})
     assert a.dialled == queries
 
@@ -136,12 +138,14 @@ async def test_only_a_join_outdates_the_word_that_a_member_subscribes_to_nothing
 async def test_a_drain_reports_an_unconfirmed_subscriber_unless_all_was_written(me, a, hub, state):
     expect(a, HAS_SUBSCRIPTIONS)
     a.is_silent = True
-    if state != "unconnected":
+    if state == "unsent":
+        hub.publisher.accept("a", 1)  # a connection whose writer has not had its turn
+    elif state != "unconnected":
         far = await connect(a, reads=False)
         await far.stream.receive_some()
-    # The end of the log waits behind the message, or fits the buffer only in part.
-    sizes = {"unsent": BACKLOG, "being written": STREAM_BUFFER_BYTES - 2 * wire.HEADER.size}
-    hub.publish("t", bytes(sizes.get(state, 1)))
+    # After a long message, the end of the log fits the buffer only in part.
+    size = STREAM_BUFFER_BYTES - 2 * wire.HEADER.size if state == "being written" else 1
+    hub.publish("t", bytes(size))
     await me.features.draining.drain()
     assert me.counters["drain_cut"] == (state != "written")
 
