@@ -326,11 +326,25 @@ class ScriptedCluster:
         self._scope = trio.CancelScope()
 
     @classmethod
-    async def start(cls, nursery, name="me", *, host="10.0.0.1", store=None, **settings):
-        """Start a member without peers. Its wall clock starts at ``VIRTUAL_WALL``."""
+    async def start(
+        cls,
+        nursery,
+        name="me",
+        *,
+        host="10.0.0.1",
+        port=PORT_DEFAULT,
+        store=None,
+        wrap=None,
+        **settings,
+    ):
+        """Start a member without peers. Its wall clock starts at ``VIRTUAL_WALL``.
+
+        ``wrap`` gets the transport in memory, and returns the one to use instead.
+        """
         me = cls(nursery)
         me.config = Config.lan(name=name, **({"seed": 0} | _QUIET | settings))
-        transport = _Transport(me.network.transport(host), me.peers)
+        inner = me.network.transport(host, port)
+        transport = _Transport(inner if wrap is None else wrap(inner), me.peers)
         me.cluster = await nursery.start(me._run, transport, store)
         me.driver = driver_of(me.cluster)
         me.engine = me.driver.engine
@@ -365,13 +379,13 @@ class ScriptedCluster:
         (found,) = (each for each in self.driver.features if isinstance(each, kind))
         return found
 
-    def add(self, name, *, host=None, life=LIFE + 1, **changes):
+    def add(self, name, *, host=None, port=PORT_DEFAULT, life=LIFE + 1, **changes):
         """Let a new peer announce itself. ``changes`` are as for ``ScriptedPeer.announce``.
 
         By default, its host is named after it, and it has the capabilities of a new member.
         """
         own = self._first_entry
-        address = Address(host or f"host-{name}", PORT_DEFAULT)
+        address = Address(host or f"host-{name}", port)
         entry = Member(
             name, address, MemberState.ALIVE, 0, b"", own.versions, life=life, features=own.features
         )

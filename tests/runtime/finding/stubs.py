@@ -1,20 +1,15 @@
-"""A driver and a locator without a network, for the cases that simulated hosts do not have."""
+"""A real member with a scripted locator, for the cases that simulated hosts do not have."""
 
 import math
 from contextlib import nullcontext
-from types import SimpleNamespace
 
 import trio
 
-from tests.services.finding.table import (
-    FIRST,
-    HERE,
-    LOOPBACK,
-    Table,
-    is_loopback,
-)
-from trio_gossip import Address, Config
+from tests.runtime.scripted_cluster import ScriptedCluster
+from tests.services.finding.table import HERE, LOOPBACK, is_loopback
+from trio_gossip._runtime.finding.finder import Finder
 from trio_gossip.codec._beacon import respond_untrusted
+from trio_gossip.transport import TransportWrapper
 
 
 class StubLocator:
@@ -22,7 +17,7 @@ class StubLocator:
 
     Attributes:
         beacons: The response at each port of any host, from a process outside of a test run.
-        listened: The ports on which the member has begun to listen.
+        listened: The ports on which the member has tried to listen, always in vain.
         is_serving: Whether :meth:`serve` has been started.
     """
 
@@ -30,6 +25,7 @@ class StubLocator:
         self.test_run = test_run
         self.is_read = is_read
         self.respond = None
+        self.cluster_id = None
         self.own_host = LOOPBACK
         self.is_own = is_loopback
         self.is_local = is_loopback
@@ -49,7 +45,7 @@ class StubLocator:
 
     def listen(self, port):
         self.listened.append(port)
-        return nullcontext(trio.sleep_forever)
+        raise OSError("in use")
 
     async def serve(self):
         self.is_serving = True
@@ -64,25 +60,21 @@ class StubLocator:
 
     def send(self, query, port):
         if port in self.beacons:
-            response = respond_untrusted(query, b"shop", self.get_labels(), self.beacons[port])
+            labels = self.get_labels()
+            response = respond_untrusted(query, self.cluster_id, labels, self.beacons[port])
             self._responses_in.send_nowait((response, port))
 
     async def receive(self):
         return await self._responses_out.receive()
 
 
-def stub_host(locator, *, port=FIRST, is_protected=False):
-    """Return a driver that collects its log in ``remarks``."""
-    remarks = []
-    address = Address(HERE, port)
-    return SimpleNamespace(
-        config=Config.lan(name="me", seed=1),
-        engine=Table(),
-        transport=SimpleNamespace(
-            locator=locator, local_address=address, is_protected=is_protected
-        ),
-        stopped=False,
-        bump=lambda *_: None,
-        remark=remarks.append,
-        remarks=remarks,
-    )
+async def start_with(nursery, locator, *, protected=False, **options):
+    """Start a member of a named cluster on ``HERE``, and return it with its finder."""
+
+    class Located(TransportWrapper):
+        locator = property(lambda _: locator)
+        is_protected = protected
+
+    me = await ScriptedCluster.start(nursery, host=HERE, cluster="shop", wrap=Located, **options)
+    locator.cluster_id = me.engine.cluster_id
+    return me, me.feature(Finder)

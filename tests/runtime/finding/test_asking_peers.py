@@ -1,22 +1,28 @@
 """Whom a member asks whether it is established, and who may abstain."""
 
-from types import SimpleNamespace
-from unittest.mock import AsyncMock, Mock
+from functools import partial
 
 from tests.drivers import driver_of
-from trio_gossip import Config
-from trio_gossip._runtime.finding.refusals import ESTABLISHED, RefusalJudge
+from tests.runtime.scripted_calls import serve_calls
+from tests.runtime.scripted_cluster import ScriptedCluster
+from trio_gossip._runtime.finding.finder import Finder
+from trio_gossip._runtime.finding.refusals import ESTABLISHED
 from trio_gossip.services._finding.canvass import PEERS_ASKED
 
 
-async def test_peers_that_say_no_do_not_make_a_member_ask_the_whole_cluster():
-    host = Mock(config=Config.lan(name="me"))
-    peers = [SimpleNamespace(name=f"peer-{life}", life=life) for life in range(2 * PEERS_ASKED)]
-    host.engine.members.return_value = peers
-    client = Mock(ask=AsyncMock(return_value=b""))
-    judge = RefusalJudge(host, readiness=Mock(), finding=Mock(), client=client, server=Mock())
-    assert not await judge.has_established_peer("pods")
-    assert client.ask.await_count == PEERS_ASKED
+async def test_peers_that_say_no_do_not_make_a_member_ask_the_whole_cluster(
+    nursery, autojump_clock
+):
+    async def say_no(request):
+        requests.append(request)
+        return b""
+
+    requests = []
+    me = await ScriptedCluster.start(nursery)
+    for number in range(2 * PEERS_ASKED):
+        me.add(f"peer-{number}").serve = partial(serve_calls, say_no)
+    assert not await me.feature(Finder).has_established_peer("pods")
+    assert len(requests) == PEERS_ASKED
 
 
 async def test_a_member_abstains_only_if_the_question_names_a_seed(gossip_network):

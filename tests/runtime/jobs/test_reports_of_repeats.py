@@ -1,17 +1,16 @@
 """The warnings of jobs that have had two runners, will start again, or wait for a silent member."""
 
 import re
-import time
 from contextlib import suppress
 from functools import partial
-from unittest.mock import Mock
 
 import pytest
 import trio
 
-from trio_gossip import ClusterStoppedError, Config, open_member
-from trio_gossip._runtime.jobs.ranked import RankedCalls
-from trio_gossip._runtime.jobs.reports import REPEATS_NAMED_MAX, REPEATS_SECONDS, Reports
+from tests.runtime.scripted_cluster import ScriptedCluster
+from trio_gossip import ClusterStoppedError, open_member
+from trio_gossip._runtime.jobs.reports import REPEATS_NAMED_MAX, REPEATS_SECONDS
+from trio_gossip._runtime.jobs.run import RunState
 from trio_gossip.services._jobs.job import JobSpec
 from trio_gossip.services._jobs.record import JobRecord
 from trio_gossip.services._jobs.repeats import Repeat
@@ -98,20 +97,21 @@ async def test_each_once_only_job_is_named_if_its_runs_overlap(gossip_network, n
     assert set(re.findall("the job '(.*)' has had two runners", caplog.text)) == set(keys)
 
 
-async def test_only_once_only_jobs_are_all_named(autojump_clock):
-    host = Mock()
-    reports = Reports(host, Mock(), list)
+async def test_only_once_only_jobs_are_all_named(nursery, autojump_clock):
+    me = await ScriptedCluster.start(nursery)
+    reports = me.features.jobs.reports
 
     def count_lines(prefix, *, is_once):
-        host.reset_mock()
+        me.warnings.clear()
+        before = repeats(me.cluster)
         for number in range(20):
             reports.ran_twice(f"{prefix}-{number}", Repeat.TWO_RUNNERS, 0, is_once=is_once)
-        assert host.bump.call_count == 20
-        return len({call.args[0].topic for call in host.remark.call_args_list})
+        assert repeats(me.cluster) == before + 20
+        return len(me.warnings)
 
     assert count_lines("tenant", is_once=False) == REPEATS_NAMED_MAX + 1 <= 10
     assert count_lines("migration", is_once=True) == 20
-    assert count_lines("other", is_once=False) == 1
+    assert count_lines("other", is_once=False) == 0, "the line for further jobs is in the log"
     await trio.sleep(REPEATS_SECONDS)
     assert count_lines("other", is_once=False) == REPEATS_NAMED_MAX + 1
 
@@ -148,13 +148,16 @@ async def test_a_leave_names_the_once_only_run_that_it_cuts_off(
     [(True, False, True), (False, False, False), (True, True, False)],
 )
 async def test_a_run_is_not_cut_off_if_it_never_began_or_another_has_succeeded(
-    caplog, has_started, is_done, is_named
+    nursery, autojump_clock, caplog, has_started, is_done, is_named
 ):
-    calls = RankedCalls(Mock(config=Config.lan(name="a")), time.time, Mock())
+    me = await ScriptedCluster.start(nursery)
+    calls = me.features.jobs
     job = calls.board.offer(JobSpec("migration", is_once=True), 0)
     calls.board.tables.learn(job.name, JobRecord(is_done=is_done))
-    calls._is_leaving = True
-    calls._report_cut_off(job, Mock(key="migration", has_started=has_started))
+    me.features.readiness.set_leaving(True)
+    run = RunState(job.spec, job)
+    run.has_started = has_started
+    calls._report_cut_off(job, run)
     assert (CUT_OFF in caplog.text) == is_named
 
 

@@ -43,9 +43,6 @@ class Table:
     def members(self):
         return [member for member in self._members.values() if member.is_active]
 
-    def lost_addresses(self):
-        return []
-
     def put(self, name, host, port=FIRST, state=MemberState.ALIVE):
         """Add or replace a member, and return it."""
         self._members[name] = Member(name, Address(host, port), state, 1)
