@@ -36,7 +36,7 @@ def locator():
 
 @pytest.fixture
 async def me(nursery, locator):
-    """Provide a member whose finder has the seed ``SEED``, until a dial makes the joiner reset it."""
+    """Provide a member whose finder has the seed ``SEED``, until a dial resets the seeds."""
     me, finder = await start_with(nursery, locator)
     finder.finding.set_seeds({SEED: [Address(SEED, 0)]}, START)
     return me
