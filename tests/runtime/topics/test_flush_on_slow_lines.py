@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 import attrs
 import pytest
 import trio
+from trio.testing import wait_all_tasks_blocked
 
 from tests.drivers import driver_of
 from tests.runtime.topics.reading import counters, read
@@ -207,6 +208,7 @@ async def test_a_distant_subscriber_gets_more_time_but_only_once(me, a, hub, rou
     a.is_silent = True
     await connect(a, reads=False)
     publish(hub)
+    await wait_all_tasks_blocked()  # a later write would count as progress
     for expected in (seconds, RETRY_SECONDS):
         began = trio.current_time()
         assert await hub.confirm() == ("a",)

@@ -9,8 +9,8 @@ import trio
 from tests.drivers import driver_of
 from tests.runtime.topics.reading import counters, read
 from trio_gossip import Gap, LocalProtocolError
-from trio_gossip._runtime import driver
 from trio_gossip._runtime.topics.flush import STALLED_SECONDS
+from trio_gossip._runtime.topics.gateway import Topics
 from trio_gossip.testing import AsyncioNetwork
 
 
@@ -112,7 +112,7 @@ async def test_a_member_without_the_capability_gets_no_connection_until_it_has_i
     gossip_network, monkeypatch
 ):
     async with gossip_network.clusters("new") as (new,):
-        monkeypatch.setattr(driver.Topics, "capabilities", 0)
+        monkeypatch.setattr(Topics, "capabilities", 0)
         with new.subscribe("t", gaps=True) as messages:
             async with gossip_network.cluster("old", join="new") as old:
                 await trio.sleep(1)
