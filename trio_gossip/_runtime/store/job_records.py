@@ -11,11 +11,15 @@ from trio_gossip.services._jobs.record_codec import decode_record_untrusted, enc
 from trio_gossip.services._jobs.wire import JOB_BYTES_MAX
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from trio_gossip._runtime.host import DriverHost
-    from trio_gossip._runtime.jobs.runners import Runners
+    from trio_gossip._runtime.jobs.once_writes import OnceFetch
     from trio_gossip._runtime.store.keeper import Keeper
     from trio_gossip._runtime.store.table import Row
+    from trio_gossip.services._jobs.archive import Archive
     from trio_gossip.services._jobs.record import JobRecord
+    from trio_gossip.services._jobs.service import Jobs
 
 JOBS: Final = "jobs"
 
@@ -36,9 +40,10 @@ class JobRecords:
         self._backlog.remove(JOBS, name.hex(), encode_record(record))
 
 
-def job_table(host: DriverHost, jobs: Runners) -> Table:
+def job_table(
+    host: DriverHost, records: Archive, service: Jobs, fetch: OnceFetch, wake: Callable[[], None]
+) -> Table:
     """Return the table that loads the file into a member's job records."""
-    records = jobs.board.records
 
     def load(rows: list[Row], is_running: bool) -> None:
         for key, row in rows:
@@ -49,12 +54,12 @@ def job_table(host: DriverHost, jobs: Runners) -> Table:
                 continue
             adds_something = merge(records[name], record) != records[name]
             if adds_something:
-                jobs.service.restore(name, record)
-        if is_running and jobs.service.is_used:
-            jobs.wake()
+                service.restore(name, record)
+        if is_running and service.is_used:
+            wake()
 
     def dump() -> list[Row]:
-        names = [name for name in records.held if name not in jobs.fetch.unfetched]
+        names = [name for name in records.held if name not in fetch.unfetched]
         return [(name.hex(), encode_record(records[name])) for name in names]
 
     return Table(JOBS, _merge_rows, load, dump)
