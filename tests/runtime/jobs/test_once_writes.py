@@ -140,6 +140,31 @@ async def test_every_member_of_a_large_cluster_with_slow_links_has_the_writes(go
     assert len(writer.runners) == 1
 
 
+@pytest.mark.parametrize("limit", [{"state_bytes_max": 70_000}, {"expiring_records_max": 2}])
+async def test_a_runner_waits_for_a_slow_peer_but_not_for_a_full_one(gossip_network, limit):
+    async with (
+        gossip_network.clusters("a", "slow") as (a, slow),
+        gossip_network.cluster("full", **limit) as full,
+    ):
+        await full.join(["a"])
+        await gossip_network.run_for(30)
+        keys = [f"key/{number}" for number in range(6)]
+        written_at = []
+
+        async def migrate():
+            gossip_network.slow(0.4, source="a", target="slow")
+            for key in keys:
+                a.shared.set(key, SCHEMA)
+                a.expiring("tokens", ttl=3600).set(key, b"token")
+            written_at.append(trio.current_time())
+
+        await a.run_once("job", migrate)
+        assert trio.current_time() - written_at[0] < 5
+        assert all(slow.shared.get(key) == SCHEMA for key in keys)
+        assert all(slow.expiring("tokens", ttl=3600).get(key) == b"token" for key in keys)
+        assert a.jobs()[0].last_error == "UnconfirmedError"
+
+
 async def test_a_member_that_joins_later_has_the_writes_and_saves_them(gossip_network):
     writer = Writer()
     async with gossip_network.clusters("a", "b", store="gossip.db") as (a, b):
