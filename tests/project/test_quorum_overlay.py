@@ -71,6 +71,14 @@ def test_the_agents_have_the_cluster_name_and_the_secret_of_the_application():
     assert volume["secret"]["secretName"] == option(WEB, "KEY")["name"]
 
 
+def test_each_agent_has_a_store_on_a_volume_that_outlasts_its_pod():
+    (claim,) = AGENTS_PATCH["spec"]["volumeClaimTemplates"]
+    (mount,) = container(AGENTS_PATCH)["volumeMounts"]
+    assert mount["name"] == claim["metadata"]["name"]
+    assert option(AGENTS_PATCH, "STORE").startswith(f"{mount['mountPath']}/")
+    assert "fsGroup" in pod(AGENTS)["securityContext"], "the agent must be able to write there"
+
+
 def test_the_next_agent_stops_only_after_dns_gives_the_address_of_a_new_one():
     assert container(AGENTS_PATCH)["readinessProbe"]["initialDelaySeconds"] > DNS_TTL
     assert BASES["PodDisruptionBudget", "gossip"]["spec"]["maxUnavailable"] == 1

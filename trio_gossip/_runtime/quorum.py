@@ -211,7 +211,7 @@ class Quorum(Feature):
     def staffing(self) -> Staffing:
         """Return the hosts that have a member that is active at this instant."""
         self._sync_peers()
-        return self._lease.staffing()
+        return self._lease.staffing(self._host.engine.local)
 
     @property
     def is_outvoted(self) -> bool:

@@ -14,7 +14,7 @@ from trio_gossip._runtime.pump import STREAM_ERRORS, describe_error
 from trio_gossip.codec import NativeCodec
 from trio_gossip.codec._services import SYNC_SERVICE
 from trio_gossip.codec.messages import ServiceRequest
-from trio_gossip.services._confirm.copies import Copy
+from trio_gossip.services._confirm.copies import Copy, Storage
 from trio_gossip.services._rpc.channel import decode_life, encode_life
 from trio_gossip.services._state.debtor import PAUSE_SECONDS
 
@@ -29,6 +29,19 @@ if TYPE_CHECKING:
 _SYNC: Final = b"\x01"
 _SYNCED: Final = b"\x02"
 _FAILED: Final = b"\x03"
+_ON_DISK: Final = b"\x04"
+_IN_MEMORY: Final = b"\x05"
+
+_ASKS_WHERE: Final = b"\x01"
+"""Follows the life in an opening frame, and asks for ``_ON_DISK`` or ``_IN_MEMORY`` in place of
+``_SYNCED``. A member of 0.19 ignores it, and would take those responses for failures.
+"""
+
+_STORAGE_BY_RESPONSE: Final = {
+    _SYNCED: Storage.UNTOLD,
+    _ON_DISK: Storage.DISK,
+    _IN_MEMORY: Storage.MEMORY,
+}
 
 
 class _NotSyncedError(Exception):
@@ -90,18 +103,20 @@ class Syncs:
         peer = copy.member
         with trio.fail_after(config.stream_timeout):
             stream = await self._host.transport.open_stream(peer.address, peer.name)
-        opening = ServiceRequest(config.name, peer.name, SYNC_SERVICE, encode_life(peer.life))
+        payload = encode_life(peer.life) + _ASKS_WHERE
+        opening = ServiceRequest(config.name, peer.name, SYNC_SERVICE, payload)
         request = NativeCodec().encode_frame(opening)
         async with stream:
             while copy.is_due:
                 wanted = copy.wanted
                 with trio.fail_after(config.stream_timeout):
                     await stream.send_all(request)
-                    response = await stream.receive_some(1)
+                    response = bytes(await stream.receive_some(1))
                 if response == _FAILED:
                     raise _NotSyncedError("its store cannot be written")
-                if response != _SYNCED:
+                if response not in _STORAGE_BY_RESPONSE:
                     raise _NotSyncedError("it has closed the connection")
+                copy.storage = _STORAGE_BY_RESPONSE[response]
                 copy.saved = wanted
                 copy.failure = ""
                 self._progressed()
@@ -119,14 +134,18 @@ async def serve_syncs(
     host: DriverHost, store: Keeper | None, payload: bytes, stream: trio.abc.Stream
 ) -> None:
     """Sync the store for each request on a stream. A member without a store responds at once."""
-    if decode_life(payload) != host.engine.local.life:
+    life = host.engine.local.life
+    if decode_life(payload) != life:
         return  # the writer knows what another process had
+    success = _SYNCED
+    if payload.startswith(encode_life(life) + _ASKS_WHERE):
+        success = _IN_MEMORY if store is None else _ON_DISK
     seconds = host.config.stream_timeout
     request = _SYNC
     with suppress(*STREAM_ERRORS):
         while request == _SYNC:
             with trio.fail_after(seconds):
                 is_synced = store is None or await store.save_patiently()
-                await stream.send_all(_SYNCED if is_synced else _FAILED)
+                await stream.send_all(success if is_synced else _FAILED)
             with trio.fail_after(seconds):
                 request = bytes(await stream.receive_some(1))

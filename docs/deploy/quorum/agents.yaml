@@ -23,6 +23,8 @@ spec:
               value: gossip-0.gossip gossip-1.gossip gossip-2.gossip web-members
             - name: TRIO_GOSSIP_CLUSTER
               value: shop
+            - name: TRIO_GOSSIP_STORE  # a confirmed write is on the disks of most agents
+              value: /var/lib/trio-gossip/gossip.db
             - name: TRIO_GOSSIP_HTTP_TOKEN
               valueFrom:
                 secretKeyRef: {name: web, key: http-token}
@@ -30,7 +32,17 @@ spec:
             # Longer than the TTL of DNS, so that a new agent has its vote before the next one stops.
             # minReadySeconds is no substitute: evictions ignore it, as does this rollout on 1.33.
             initialDelaySeconds: 40
+          volumeMounts:
+            - {name: store, mountPath: /var/lib/trio-gossip}
       volumes:
         - name: keys
           secret:
             secretName: web
+  volumeClaimTemplates:  # of the default storage class
+    - metadata:
+        name: store
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests:
+            storage: 1Gi

@@ -23,11 +23,11 @@ MAJORITY_CRASH_SEED = 1799177975370
 """Both peers crash just after they have got a key, and restart while the writer is cut off."""
 
 
-async def play(network, member, keys):
+async def play(network, member, keys, stored=NAMES):
     ledger = Ledger(network, keys)
 
-    async def worker(_name):
-        open_with_store = partial(open_member, store="/data/gossip.db")
+    async def worker(name):
+        open_with_store = partial(open_member, store="/data/gossip.db" if name in stored else None)
         await member.run_around(ledger.serve, open_member=open_with_store)
 
     network.slow((0.005, 0.05))
@@ -45,6 +45,12 @@ async def play(network, member, keys):
 @EACH_KIND
 async def test_with_a_quorum_no_ready_member_lacks_a_confirmed_write(gossip_network, keys):
     await play(gossip_network, MEMBER, keys)
+
+
+@pytest.mark.history(8, quick=0)
+@EACH_KIND
+async def test_a_third_host_without_a_store_loses_no_confirmed_write(gossip_network, keys):
+    await play(gossip_network, MEMBER, keys, stored=NAMES[:2])
 
 
 @pytest.mark.long

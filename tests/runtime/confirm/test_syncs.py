@@ -100,3 +100,76 @@ async def test_without_a_quorum_no_peer_is_asked_to_sync(gossip_network, kind):
     async with gossip_network.clusters("a", "b", store="keys.db") as (a, _):
         with gossip_network.lock_store("b"):
             await kind.write(a, "k", timeout=0.1)
+
+
+# -- hosts without a store ----------------------------------------------------------------
+
+NO_STORE = "has no store, and too few listed hosts with one are up"
+
+
+def with_stores_on(*names):
+    async def program(name):
+        store = "keys.db" if name in names else None
+        async with open_member(name, join=HOSTS, quorum=HOSTS, store=store):
+            await trio.sleep_forever()
+
+    return program
+
+
+@pytest.mark.parametrize("writer", ["a", "c", "unlisted"])
+async def test_a_host_without_a_store_does_not_stand_in_for_one_with_a_store(
+    gossip_network, kind, writer
+):
+    async with gossip_network.programs(with_stores_on("a", "b"), *HOSTS, "unlisted"):
+        member = gossip_network.cluster_of(writer)
+        await kind.write(member, "first")
+        await gossip_network.terminate("b")
+        assert await kind.fail_to_write(member, "k") == {"c": NO_STORE}
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(gossip_network.restart, "b")
+            await member.confirm()
+
+
+@pytest.mark.parametrize("stored", ["", "ab", "abc"])
+async def test_the_loss_of_a_host_stops_no_call_if_the_others_are_alike(
+    gossip_network, kind, stored
+):
+    async with gossip_network.programs(with_stores_on(*stored), *HOSTS) as (a, b, _):
+        await gossip_network.terminate("c")
+        await kind.write(a, "k")
+        assert kind.get(b, "k") == b"v"
+
+
+async def test_the_only_store_of_a_quorum_is_awaited(gossip_network, kind):
+    async with gossip_network.programs(with_stores_on("c"), *HOSTS) as (a, _, _):
+        await trio.sleep(10)
+        with gossip_network.lock_store("c"):  # so it has never said that it has a store
+            assert await kind.fail_to_write(a, "k", timeout=1) == {"c": "has not saved them"}
+        await a.confirm()
+
+
+async def test_a_script_without_a_store_does_not_discount_its_host(gossip_network, kind):
+    async with (
+        gossip_network.programs(with_stores_on("a", "b"), *HOSTS) as (a, _, _),
+        gossip_network.programs(with_stores_on(), "script", host="b") as (script,),
+    ):
+        await gossip_network.terminate("c")
+        await kind.write(script, "first")
+        await kind.write(a, "k")
+        assert kind.get(script, "k") == b"v"
+
+
+async def test_a_once_only_job_does_not_wait_for_a_host_with_a_store(gossip_network, kind):
+    async with gossip_network.programs(with_stores_on("a", "b"), *HOSTS) as (a, _, c):
+        await kind.write(a, "first")
+
+        async def migrate():
+            await gossip_network.terminate("b")
+            kind.of(a).set("k", b"v")
+            limit.relative_deadline = 1
+
+        with trio.fail_after(60) as limit:
+            await a.run_once("migration", migrate)
+        await c.run_once("migration", migrate)
+        assert kind.get(c, "k") == b"v"

@@ -3,10 +3,15 @@
 A peer proves a write as soon as it can read it. If most hosts crash just then, they return as a
 majority that lacks the write. So once the peers have the writes, those on the listed hosts are
 asked to sync their stores. Every later majority then includes a host that has the writes on disk.
+
+A host without a store is no such copy. Its memory counts only if most hosts are known to have no
+store, so that a majority of disks cannot be had. The stores that exist are then awaited too. A host
+that is down, or has not responded, may have a store, so it is never among those that have none.
 """
 
 from __future__ import annotations
 
+from enum import Enum, auto
 from typing import TYPE_CHECKING, NamedTuple
 
 import attrs
@@ -14,7 +19,7 @@ import attrs
 from trio_gossip.services._confirm.gaps import Gap, Reason
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Sequence
 
     from trio_gossip._model.members import Member
 
@@ -35,9 +40,20 @@ class Writes(NamedTuple):
         return self.state >= other.state and self.mark >= other.mark
 
 
+class Storage(Enum):
+    """Where a process keeps its keys."""
+
+    UNKNOWN = auto()
+    """It has not responded yet."""
+    UNTOLD = auto()
+    """It runs 0.19, whose response is the same with a store and without one."""
+    MEMORY = auto()
+    DISK = auto()
+
+
 @attrs.define(eq=False)
 class Copy:
-    """What one process of a peer has on its disk.
+    """What one process has on its disk, or in its memory if it has no store.
 
     Attributes:
         wanted: Writes that the peer is known to have, so that its next sync covers them.
@@ -46,6 +62,7 @@ class Copy:
     """
 
     member: Member
+    storage: Storage = Storage.UNKNOWN
     wanted: Writes = Writes()
     saved: Writes = Writes()
     failure: str = ""
@@ -53,6 +70,8 @@ class Copy:
     @property
     def is_due(self) -> bool:
         """Return whether the peer should be asked to sync."""
+        if self.storage is Storage.UNKNOWN:
+            return True  # even while it fetches keys, since a peer without a store is not awaited
         return not self.saved.covers(self.wanted)
 
     def want(self, needed: Writes, held: Writes) -> None:
@@ -61,25 +80,41 @@ class Copy:
             self.wanted = held
 
 
-def copy_gaps(
-    needed: Writes, hosts: Iterable[Sequence[Member]], majority: int, copies: Mapping[str, Copy]
-) -> list[Gap]:
-    """Return the gaps of the peers that have not saved some writes, unless most hosts have.
+def copy_gaps(needed: Writes, hosts: Sequence[Sequence[Copy]], majority: int) -> list[Gap]:
+    """Return the gaps that keep some writes from outlasting a crash of most hosts.
 
-    All members of a host count, because each may have its own store, and any may restart alone.
+    A host has a store if any of its members has one. All of them must have responded, because each
+    may have its own store, and any may restart alone.
 
     Args:
         needed: The writes.
-        hosts: The peers on each listed host that has an active member.
+        hosts: The copies on each listed host that has an active member, which may be this one.
         majority: The number of hosts that make a quorum.
-        copies: The copy of each peer that can be asked to sync. Nothing is expected of the others.
     """
-    gaps: list[Gap] = []
-    saved_hosts = 0
-    for peers in hosts:
-        asked = (copies[peer.name] for peer in peers if peer.name in copies)
-        unsaved = [copy for copy in asked if not copy.saved.covers(needed)]
-        gaps += (Gap(copy.member.name, Reason.UNSYNCED, copy.failure) for copy in unsaved)
-        if not unsaved:
-            saved_hosts += 1
-    return [] if saved_hosts >= majority else gaps
+
+    def lagging(some_hosts: Sequence[Sequence[Copy]]) -> list[Copy]:
+        return [copy for host in some_hosts for copy in host if not copy.saved.covers(needed)]
+
+    def have_majority(some_hosts: Sequence[Sequence[Copy]]) -> bool:
+        return sum(not lagging([host]) for host in some_hosts) >= majority
+
+    diskless = [host for host in hosts if _is_diskless(host)]
+    others = [host for host in hosts if not _is_diskless(host)]
+    if have_majority(others):
+        return []
+    if unsaved := lagging(others):
+        return _unsynced(unsaved)
+
+    # While a cluster without any store is upgraded, its members of 0.19 cannot say so.
+    knows_of_store = any(copy.storage is Storage.DISK for host in others for copy in host)
+    if knows_of_store and len(diskless) < majority:
+        return [Gap(copy.member.name, Reason.NO_STORE) for host in diskless for copy in host]
+    return [] if have_majority(hosts) else _unsynced(lagging(diskless))
+
+
+def _is_diskless(host: Sequence[Copy]) -> bool:
+    return all(copy.storage is Storage.MEMORY for copy in host)
+
+
+def _unsynced(copies: Sequence[Copy]) -> list[Gap]:
+    return [Gap(copy.member.name, Reason.UNSYNCED, copy.failure) for copy in copies]

@@ -37,6 +37,7 @@ class Reason(Enum):
     REFUSES = auto()
     FULL = auto()
     UNSYNCED = auto()
+    NO_STORE = auto()
     # Of this member.
     NOT_READY = auto()
     NEW_QUORUM = auto()
@@ -63,6 +64,7 @@ _RULES: Final = {
     Reason.REFUSES: _Rule(Verdict.GIVE_UP, "refuses a key: its state is full, or a clock is wrong"),
     Reason.FULL: _Rule(Verdict.GIVE_UP, "has no room for expiring keys"),
     Reason.UNSYNCED: _Rule(Verdict.WAIT, "has not saved them"),
+    Reason.NO_STORE: _Rule(Verdict.WAIT, "has no store, and too few listed hosts with one are up"),
     Reason.NOT_READY: _Rule(Verdict.WAIT, "is not ready"),
     Reason.NEW_QUORUM: _Rule(Verdict.ASK_AGAIN, "has only just got its quorum"),
     Reason.MINORITY: _Rule(Verdict.WAIT, "lists live members on too few hosts of its quorum"),

@@ -113,7 +113,7 @@ class Staffing:
     """The active members on the listed hosts.
 
     Attributes:
-        hosts: The peers on each host that has an active member, which may be this one.
+        hosts: The active members on each host that has any. This member is among them.
         majority: The number of hosts that make a quorum.
     """
 
@@ -396,11 +396,15 @@ class Lease:
             silent |= dict.fromkeys(machine.entries, text)
         return silent
 
-    def staffing(self) -> Staffing:
+    def staffing(self, local: Member) -> Staffing:
         """Return the hosts that have an active member. A lease can outlast a majority of them."""
-        contacts = self._contacts.items()
-        hosts = [contact.peers for machine, contact in contacts if machine.is_own or contact.peers]
-        return Staffing(hosts, majority=len(contacts) // 2 + 1)
+        hosts: list[Sequence[Member]] = []
+        for machine, contact in self._contacts.items():
+            if machine.is_own:
+                hosts.append([local, *contact.peers])
+            elif contact.peers:
+                hosts.append(contact.peers)
+        return Staffing(hosts, majority=len(self._contacts) // 2 + 1)
 
     def is_new(self, now: float) -> bool:
         """Return whether the hosts have not yet had the length of a lease to respond."""
