@@ -219,19 +219,13 @@ def test_a_changed_record_wakes_a_periodic_runner_and_all_once_only_calls(spec, 
     assert world.notified == {jobs[name] for name in expected}
 
 
-@pytest.mark.parametrize(
-    ("spec", "is_woken"),
-    [
-        pytest.param(PLAIN, False, id="singleton"),
-        pytest.param(ONCE, True, id="once"),
-    ],
-)
-def test_the_end_of_another_runner_wakes_only_a_once_only_standby(spec, is_woken):
+@pytest.mark.parametrize(("timeout", "is_woken"), [(None, False), (5, True)])
+def test_a_first_runner_with_a_known_token_wakes_only_a_standby_with_a_timeout(timeout, is_woken):
     world = Ranked("ab")
-    world.pose("a", RUNNING, 1)
-    job = world.call(spec, "b")
-    world.notified.clear()
     world.pose("a", OFFERING, 1)
+    job = world.call(attrs.evolve(ONCE, timeout=timeout), "b")
+    world.notified.clear()
+    world.pose("a", RUNNING, 1)
     world.exchange()
     assert (job in world.notified) is is_woken
 

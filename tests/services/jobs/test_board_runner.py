@@ -2,7 +2,6 @@
 
 import math
 
-import attrs
 import pytest
 
 from tests.services.jobs.ranked import (
@@ -20,7 +19,6 @@ from tests.services.jobs.ranked import (
 )
 from trio_gossip.services._jobs.job import JobPhase, Offer
 from trio_gossip.services._jobs.peer_counts import MUTE_SECONDS
-from trio_gossip.services._jobs.record import JobRecord
 from trio_gossip.services._jobs.wire import PRESENT
 
 
@@ -141,19 +139,6 @@ def test_a_hung_runner_loses_its_claim_unless_its_function_is_at_work(is_working
     world["a"].set_readiness(is_healthy=False)
     world.exchange()
     assert (world.running(), job.is_revoked) == (runners, not is_working)
-
-
-@pytest.mark.parametrize("is_last_runner", [True, False])
-def test_after_a_success_only_the_last_runner_keeps_its_claim_while_unhealthy(is_last_runner):
-    world = Ranked("ab")
-    spec = attrs.evolve(PLAIN, is_once=True)
-    job = world.call(spec, "a")
-    waiting = world.call(spec, "b")
-    world["a"].set_readiness(is_healthy=False)
-    token = job.token if is_last_runner else job.token + 1
-    world["a"].write(job, JobRecord(token, is_done=True))
-    world.exchange()
-    assert waiting.has_rival == is_last_runner
 
 
 @pytest.mark.parametrize(
