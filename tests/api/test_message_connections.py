@@ -8,8 +8,8 @@ from tests.runtime.world import next_of, until
 from trio_gossip import Lagged, MessageReceived, PeerUnreachableError
 from trio_gossip._bootstrap.snapshot import Snapshot
 from trio_gossip._control.handlers import Control
-from trio_gossip._runtime import driver
 from trio_gossip._runtime.messages import receiver
+from trio_gossip._runtime.messages.sender import MessageSender
 
 
 def counters(cluster):
@@ -101,7 +101,7 @@ async def test_a_draining_member_receives_messages(world, nursery):
 
 @pytest.mark.long
 async def test_a_member_without_the_capability_gets_a_stream_for_each_message(world, monkeypatch):
-    monkeypatch.setattr(driver.MessageSender, "capabilities", 0)
+    monkeypatch.setattr(MessageSender, "capabilities", 0)
     a, b = await world.cluster_of("ab")
     with b.events() as events:
         await a.send_reliable("b", b"x")

@@ -16,7 +16,8 @@ from trio_gossip import (
     start_member,
 )
 from trio_gossip._api.cluster import observe_events
-from trio_gossip._runtime import driver, unread
+from trio_gossip._runtime import unread
+from trio_gossip._runtime.messages.sender import MessageSender
 from trio_gossip._runtime.rpc.server import STARTUP_SECONDS
 
 HERE = "127.0.0.1:0"
@@ -172,7 +173,7 @@ async def test_a_message_is_confirmed_only_while_the_program_subscribes(
     gossip_network, monkeypatch, route
 ):
     if route == "stream":  # as from a bare engine
-        monkeypatch.setattr(driver.MessageSender, "capabilities", 0)
+        monkeypatch.setattr(MessageSender, "capabilities", 0)
     wire = "memberlist" if route == "memberlist" else "native"
     async with gossip_network.clusters("a", "b", wire=wire) as (a, b):
         for payload in (b"1", bytes(200_000)):
