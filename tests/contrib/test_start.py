@@ -6,8 +6,8 @@ from contextlib import closing
 import pytest
 import trio
 
-from trio_gossip import Cluster
-from trio_gossip._runtime.finding.finder import Finder
+from trio_gossip import Cluster, PeerUnreachableError
+from trio_gossip._runtime.key_gate import KeyGate
 from trio_gossip.contrib import _member
 
 socketio = pytest.importorskip("socketio")
@@ -65,7 +65,7 @@ def slow_seed(seed, monkeypatch):
     seed.shared.set_text("motd", "hello")
     is_awaited = trio.Event()
     join = Cluster.join
-    wait_for_keys = Finder.wait_for_keys
+    wait_for_keys = KeyGate.wait
 
     async def join_late(self, seeds):
         await is_awaited.wait()
@@ -77,7 +77,12 @@ def slow_seed(seed, monkeypatch):
 
     monkeypatch.setattr(_member, "REQUEST_SECONDS", 0.01)
     monkeypatch.setattr(Cluster, "join", join_late)
-    monkeypatch.setattr(Finder, "wait_for_keys", release_join)
+    monkeypatch.setattr(KeyGate, "wait", release_join)
+
+
+def assert_lacks_keys(member):
+    with pytest.raises(PeerUnreachableError, match="has not had the cluster's keys"):
+        member.shared.get_text("motd")
 
 
 def test_the_member_that_start_returns_has_the_keys(site_type, options):
@@ -88,13 +93,13 @@ def test_the_member_that_start_returns_has_the_keys(site_type, options):
 def test_a_request_does_not_wait_for_the_keys_but_a_later_start_does(site_type, options):
     with closing(site_type(**options)) as site:
         site.request()
-        assert site.adapter._member.running.cluster.shared.get_text("motd") is None
+        assert_lacks_keys(site.adapter._member.running.cluster)
         assert site.start().shared.get_text("motd") == "hello"
 
 
 def test_a_given_start_timeout_also_limits_start(site_type, options):
     with closing(site_type(start_timeout=0.01, **options)) as site:
-        assert site.start().shared.get_text("motd") is None
+        assert_lacks_keys(site.start())
 
 
 def test_start_returns_in_the_end_if_the_keys_never_arrive(site_type, options, monkeypatch):
@@ -102,6 +107,6 @@ def test_start_returns_in_the_end_if_the_keys_never_arrive(site_type, options, m
         await trio.sleep_forever()
 
     monkeypatch.setattr(_member, "START_TIMEOUT", 0.2)
-    monkeypatch.setattr(Finder, "wait_for_keys", wait_forever)
+    monkeypatch.setattr(KeyGate, "wait", wait_forever)
     with closing(site_type(**options)) as site:
-        assert site.start().shared.get_text("motd") is None
+        assert_lacks_keys(site.start())

@@ -7,10 +7,11 @@ import pytest
 from trio_gossip._process import gil
 from trio_gossip._runtime import drain
 from trio_gossip.engine._detector import probe_round, suspicion, tracker
-from trio_gossip.services._finding import first_join
+from trio_gossip.services._finding import arrival, first_join
 from trio_gossip.services._jobs import hosts, job
 
 MACHINES = {
+    arrival: [*arrival.ArrivalStage],
     drain: [*drain.DrainState],
     first_join: [*first_join.StartStage],
     gil: [*gil.GilState],

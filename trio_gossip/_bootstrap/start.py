@@ -27,8 +27,8 @@ silent seeds, and leaves the program half of the 30 after which gunicorn kills a
 """
 
 FIRST_LEASE_SECONDS: Final = 1.0
-"""Maximum time in seconds that startup waits for the hosts of ``quorum``. The member may then start
-unready.
+"""Maximum time in seconds that startup waits for the hosts of ``quorum``, if the member has saved
+keys. It may then start unready.
 """
 
 
@@ -83,6 +83,7 @@ async def wait_for_start(member: Cluster[Any], plan: MemberPlan, seconds: float)
     Raises:
         JoinError: The cluster has refused this member within that time.
     """
+    features = member._driver.features
     refusals = _Refusals()
     with trio.move_on_after(seconds) as patience, refusals.scope:
         await first_join(
@@ -95,11 +96,14 @@ async def wait_for_start(member: Cluster[Any], plan: MemberPlan, seconds: float)
         )
         await check_accepted(member, plan)  # now, so that a silent seed does not delay the error
         await _first_lease(member)
-        await member._joiner.finder.wait_for_keys()
+        await features.key_gate.wait()
     refusals.end_start()
     check_join_accepted(member, plan)  # a slow seed may have rejected this member since
 
-    cause = member._driver.features.readiness.cause
-    if patience.cancelled_caught and cause is not None:
-        text = "start_timeout has passed, so reads may lack keys until this member is ready: %s"
-        logger.warning(text, cause)
+    cause = features.readiness.cause
+    if not patience.cancelled_caught or cause is None:
+        return
+    if features.key_gate.arrival.is_readable:
+        logger.warning("start_timeout has passed, so keys may be out of date: %s", cause)
+    else:
+        logger.warning("start_timeout has passed, so reads raise until the keys arrive: %s", cause)

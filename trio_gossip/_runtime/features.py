@@ -27,6 +27,7 @@ from trio_gossip._runtime.jobs.drain import JobsDrain
 from trio_gossip._runtime.jobs.ownership import Ownership
 from trio_gossip._runtime.jobs.runners import Runners
 from trio_gossip._runtime.journal import Journal
+from trio_gossip._runtime.key_gate import KeyGate
 from trio_gossip._runtime.low_memory import LowMemoryWarning
 from trio_gossip._runtime.messages.broadcasts import DrainBroadcasts
 from trio_gossip._runtime.messages.posting import PostedMessages
@@ -103,6 +104,9 @@ class Features:
         self.ownership = Ownership(host)
         self.readiness = Readiness(host)
         self.watchdog = self.readiness.watchdog
+        self.key_gate = KeyGate(
+            host, self.readiness, opened=self._keys_arrived, store_trouble=self._store_trouble
+        )
         self.draining = Draining(host)
         store = None if store_path is None else self._create_store(store_path)
         self._member_store = store
@@ -198,7 +202,7 @@ class Features:
         with loading:
             from trio_gossip._runtime.store.opening import MemberStore  # loads SQLite
 
-        return MemberStore(self._host, self.readiness, path)
+        return MemberStore(self._host, self.readiness, self.key_gate, path)
 
     def _create_state(self, wall: WallClock, file: SharedFile) -> State:
         """Create the state service. Jobs and expiring keys need it, and are created later."""
@@ -307,6 +311,13 @@ class Features:
             _, key = slot
             writer = "" if after is None else after.writer
             observer.key_changed(scope, key, writer, is_gone=after is None)
+
+    def _keys_arrived(self) -> None:
+        if self._member_store is not None:
+            self._member_store.filling.save()
+
+    def _store_trouble(self) -> str | None:
+        return None if self.store is None else self.store.trouble
 
     def _unanswered_seeds(self) -> list[str]:
         return self._search.unanswered_seeds()

@@ -53,7 +53,7 @@ class RestOfStart:
     async def _wait_for_keys(self, member: Cluster[Any]) -> None:
         # A timeout needs no warning, because the request's part has logged one.
         with trio.move_on_after(max(self._deadline - time.monotonic(), 0.0)):
-            await member._joiner.finder.wait_for_keys()
+            await member._driver.features.key_gate.wait()
             if (store := member._driver.features.store) is not None:
                 await store.refresh()  # an old worker may have saved its last writes meanwhile
             self._has_keys = True

@@ -148,7 +148,7 @@ async def test_readiness_waits_while_the_name_server_is_down(site, port):
 @pytest.mark.parametrize(("temporary", "seconds"), [(True, 30), (False, 0)])
 async def test_readiness_waits_for_a_name_no_longer_than_jobs_do(site, temporary, seconds):
     site.network.unresolvable(ONE, temporary=temporary)
-    (worker,) = await site.start(TWO, join=[ONE])
+    (worker,) = await site.start(TWO, join=[ONE, TWO])
     assert await until(lambda: worker.ready_after)
     assert worker.ready_after == pytest.approx(seconds, abs=0.1)
 

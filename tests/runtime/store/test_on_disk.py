@@ -102,10 +102,11 @@ async def test_a_file_that_arrives_too_late_to_be_judged_is_not_refilled(path, m
 
 
 async def test_a_block_begins_with_what_a_worker_saved_during_the_join(path, monkeypatch):
-    async def join_slowly(*_, **__):
+    async def join_slowly(*arguments):
         monkeypatch.setattr(bootstrap, "wait_for_start", wait_for_start)
         async with member(path) as old:
             old.shared.set("key", b"last words")
+        await wait_for_start(*arguments)
 
     monkeypatch.setattr(writer, "READ_SECONDS", 3600.0)
     monkeypatch.setattr(keeper, "REFRESH_SECONDS", PATIENCE)

@@ -8,6 +8,8 @@ has replaced another, until the member has judged that file. ``file.py`` has the
 ``locks.py`` the locks, and ``backup.py`` makes backups. The test kit runs the same code on a
 database in memory.
 
+``filling.py`` records whether the file has ever held the cluster's keys.
+
 A replica saves itself through ``snapshots.py``, in the format of ``snapshot_table.py``.
 """
 
