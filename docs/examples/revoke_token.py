@@ -15,7 +15,7 @@ SCRIPT_TAGS = {"role": "script"}  # for every short-lived member
 
 
 def check_not_alone(cluster):
-    """Fail without a server, because a lone member confirms its own writes."""
+    """Fail without a server, because a lone member may confirm its own writes."""
     if len(cluster.members()) == len(cluster.members(tag=SCRIPT_TAGS)):
         raise ConnectionError("the token is not revoked: no server was reached")
 

@@ -96,6 +96,14 @@ async def test_a_write_that_has_reached_nobody_raises(errors_of, body):
     assert f"{LOST} ({DOWN})" in error
 
 
+@pytest.mark.parametrize("body", [set_key, delete_key, lift_ban])
+@pytest.mark.parametrize("seeds", [[HOME, DOWN], ["servers"]], ids=str)
+async def test_a_script_on_a_seeds_host_raises_too(errors_of, gossip_network, body, seeds):
+    gossip_network.set_name("servers", HOME, DOWN)
+    (error,) = await errors_of(body, join=seeds)
+    assert f"{LOST} ({', '.join(seeds)}) except itself" in error
+
+
 async def test_a_join_that_outlasts_the_drain_raises_too(errors_of, gossip_network):
     gossip_network.isolate(DOWN)
     assert await errors_of(set_key, join=[DOWN], profile="wan", start_timeout=0, drain_timeout=1)
@@ -129,10 +137,15 @@ async def test_a_block_without_keys_to_lose_stays_quiet(errors_of, body):
 
 @pytest.mark.parametrize(
     "options",
-    [{}, {"join": [HOME, DOWN]}, {"join": [f"{HOME}:7946"]}, {"join": [DOWN], "store": "keys.db"}],
+    [
+        {},
+        {"join": [f"{HOME}:7946"]},
+        {"join": [DOWN], "store": "keys.db"},
+        {"join": [HOME, DOWN], "store": "keys.db"},
+    ],
     ids=str,
 )
-async def test_a_first_server_and_a_member_with_a_store_stay_quiet(errors_of, options):
+async def test_an_only_server_and_a_member_with_a_store_stay_quiet(errors_of, options):
     assert not await errors_of(set_key, **options)
 
 
@@ -144,7 +157,8 @@ async def test_a_first_server_whose_name_lists_it_late_stays_quiet(errors_of, go
     assert not await errors_of(set_and_wait, register, join=["pods"])
 
 
-async def test_a_seed_that_comes_up_in_time_gets_the_key(errors_of, gossip_network):
+@pytest.mark.parametrize("seeds", [[DOWN], [HOME, DOWN]], ids=str)
+async def test_a_seed_that_comes_up_in_time_gets_the_key(errors_of, gossip_network, seeds):
     async def serve(name):
         async with open_member(name):
             await trio.sleep_forever()
@@ -154,7 +168,7 @@ async def test_a_seed_that_comes_up_in_time_gets_the_key(errors_of, gossip_netwo
             await trio.sleep(60)
             assert seed.shared.get_text("motd") == "hello"
 
-    assert not await errors_of(set_and_wait, start_seed, join=[DOWN])
+    assert not await errors_of(set_and_wait, start_seed, join=seeds)
 
 
 async def test_a_program_that_has_handled_its_own_failed_join_stays_quiet(errors_of):

@@ -175,6 +175,7 @@ class Features:
             alone=alone,
             quorum=self.quorum,
             store=self.store,
+            is_stranded=self._is_stranded,
         )
         self._all: tuple[Feature, ...] = (
             journal,
@@ -237,7 +238,7 @@ class Features:
         return self._member_store.open(self.state, self.jobs, self.expiring.mesh, self.draining)
 
     def add_search(self, finder: Finder) -> None:
-        """Add the feature that finds the cluster, which calls and jobs consult."""
+        """Add the feature that finds the cluster, which calls, jobs and confirm consult."""
         self._search = finder
         self.add(finder)
 
@@ -321,6 +322,11 @@ class Features:
 
     def _unanswered_seeds(self) -> list[str]:
         return self._search.unanswered_seeds()
+
+    def _is_stranded(self) -> bool:
+        return self._search.contacts.is_stranded(
+            has_had_peers=self.readiness.has_had_peers, has_store=self.store is not None
+        )
 
     async def _ask_peers(self) -> None:
         await self._search.ask_peers()

@@ -44,6 +44,7 @@ class Reason(Enum):
     MINORITY = auto()
     OUTVOTED = auto()
     LEFT = auto()
+    STRANDED = auto()
     SAVING = auto()
     UNSAVED = auto()
     CROWDED = auto()
@@ -70,6 +71,7 @@ _RULES: Final = {
     Reason.MINORITY: _Rule(Verdict.WAIT, "lists live members on too few hosts of its quorum"),
     Reason.OUTVOTED: _Rule(Verdict.GIVE_UP, "is not ready"),
     Reason.LEFT: _Rule(Verdict.GIVE_UP, "has left"),
+    Reason.STRANDED: _Rule(Verdict.GIVE_UP, "has reached none of its seeds, and has no store"),
     Reason.SAVING: _Rule(Verdict.WAIT, "has not saved them"),
     Reason.UNSAVED: _Rule(Verdict.GIVE_UP, "has not saved them"),
     Reason.CROWDED: _Rule(Verdict.GIVE_UP, "has too many calls of confirm waiting"),

@@ -1,4 +1,4 @@
-"""Whether a member that ends was *stranded*: cut off from the cluster that its keys were for."""
+"""Whether a member is *stranded*: cut off from the cluster that its keys are meant for."""
 
 from __future__ import annotations
 
@@ -38,3 +38,15 @@ class Contacts:
         """
         is_alone_by_fault = self.has_seeds and not self.has_reached_seed and not has_had_peers
         return is_alone_by_fault and not has_store
+
+    def ends_stranded(self, *, has_had_peers: bool, has_store: bool, has_silent_seed: bool) -> bool:
+        """Return whether a member that stops now has kept its keys from its cluster for good.
+
+        While it runs, a member that is one of several seeds may be the first server, which the
+        others will join. A script that has taken a stopped server's port looks the same. Once
+        either has stopped, nobody can get its keys.
+        """
+        if self.is_stranded(has_had_peers=has_had_peers, has_store=has_store):
+            return True
+        has_missed_others = self.has_seeds and has_silent_seed and not has_had_peers
+        return has_missed_others and not has_store
