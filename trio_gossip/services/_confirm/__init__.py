@@ -3,7 +3,8 @@
 ``gaps.py`` lists what can keep a call from returning, and decides from that. ``findings.py`` finds
 the gaps of this member and of expiring keys, and ``_state/receipts.py`` those of state.
 With a quorum, ``roster.py`` detects members that the writer has not heard of, and ``copies.py``
-finds the gaps of the peers' stores. ``_runtime/confirm.py`` does the waiting.
+finds the gaps of the peers' stores. ``lifetimes.py`` tells which expiring keys a wrong clock
+hides. ``_runtime/confirm.py`` does the waiting.
 
 Terms:
 

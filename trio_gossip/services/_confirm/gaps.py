@@ -36,6 +36,7 @@ class Reason(Enum):
     CONTRADICTS = auto()
     REFUSES = auto()
     FULL = auto()
+    AHEAD = auto()
     UNSYNCED = auto()
     NO_STORE = auto()
     # Of this member.
@@ -64,6 +65,7 @@ _RULES: Final = {
     Reason.CONTRADICTS: _Rule(Verdict.WAIT, "has a wrong record of one of this member's own keys"),
     Reason.REFUSES: _Rule(Verdict.GIVE_UP, "refuses a key: its state is full, or a clock is wrong"),
     Reason.FULL: _Rule(Verdict.GIVE_UP, "has no room for expiring keys"),
+    Reason.AHEAD: _Rule(Verdict.GIVE_UP, "sees a new key as expired"),
     Reason.UNSYNCED: _Rule(Verdict.WAIT, "has not saved them"),
     Reason.NO_STORE: _Rule(Verdict.WAIT, "has no store, and too few listed hosts with one are up"),
     Reason.NOT_READY: _Rule(Verdict.WAIT, "is not ready"),
