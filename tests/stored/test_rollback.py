@@ -55,6 +55,7 @@ def test_a_store_is_whole_after_a_rollback_and_after_the_next_upgrade(tmp_path):
     previous = unpack(tmp_path / "previous")
     assert run(ROOT, "new") == "migrated\nNone [] [] []\n"
     assert run(previous, "old") == "None ['new'] [('new', 1048576)] [b'new']\n"
+    # A stopping member keeps the file's newest snapshots beside its own.
     assert run(ROOT, "again") == (
-        "None ['new', 'old'] [('new', 1048576), ('old', 1048576)] [b'old']\n"
+        "None ['new', 'old'] [('new', 1048576), ('old', 1048576)] [b'new', b'old']\n"
     )
