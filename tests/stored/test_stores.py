@@ -8,7 +8,7 @@ import pytest
 
 from tests.compatibility.mixed import PATIENCE
 from tests.stored.files import DAY, SAMPLES, WRITTEN, copy_sample
-from trio_gossip import LocalProtocolError, SharedValue, start_member
+from trio_gossip import LocalProtocolError, PeerUnreachableError, SharedValue, start_member
 from trio_gossip._util import real_clock
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -77,7 +77,7 @@ def values(keys):
 
 def test_each_sample_of_a_store_is_tested():
     found = {path.name for path in SAMPLES.glob("store_*")}
-    assert found == {f"store_{name}.db.gz" for name in FORMATS}
+    assert found == {f"store_{name}.db.gz" for name in (*FORMATS, "filled", "unfilled")}
 
 
 @stores(FORMATS)
@@ -91,6 +91,27 @@ def test_the_shared_keys_are_there_at_each_start(store, set_date, age):
             assert found == SHARED
             assert {item.owner for item in member.shared.items()} == {"writer"}
             assert member.trouble() is None
+
+
+def start_without_quorum(store):
+    return start(store, quorum=["127.0.0.2"], start_timeout=0)
+
+
+@stores([*FORMATS, "filled"])
+def test_the_saved_keys_count_for_a_member_that_cannot_reach_its_cluster(store):
+    with start_without_quorum(store) as member:
+        assert member.shared.get("flag") == b"on"
+
+
+@stores(["unfilled"])
+def test_the_writes_of_a_member_without_the_keys_are_kept_but_do_not_count(store):
+    with start_without_quorum(store) as member, pytest.raises(PeerUnreachableError):
+        member.shared.get("flag")
+    with start(store) as member:
+        assert (values(member.shared), values(revoked(member))) == (
+            {"flag": b"on"},
+            {"token": b"1"},
+        )
 
 
 @stores(FORMATS)

@@ -68,10 +68,13 @@ class KeyGate:
         self.arrival.record_elder()
         self._readiness.notify()
 
+    def record_leaver(self, *, are_seeds_unresolved: bool) -> None:
+        """See :meth:`Arrival.record_leaver`."""
+        self.arrival.record_leaver(are_seeds_unresolved=are_seeds_unresolved)
+        self._readiness.notify()
+
     def _observe(self) -> None:
         arrival = self.arrival
-        if not arrival.is_awaited:
-            return
         readiness = self._readiness
         was_readable = arrival.is_readable
         arrival.observe(

@@ -10,10 +10,16 @@ until the member has had the cluster's keys once, or has found that it is alone.
     STARTING   begin_search()                                 refused              SEARCHING
     SEARCHING  observe(), and the first join has concluded    refused              FETCHING
     SEARCHING  record_elder()                                 refused              FETCHING
+    SEARCHING  record_leaver(), with an address or keys       refused              FETCHING
+    SEARCHING  record_leaver(), with neither                  refused              RELIEVING
+    RELIEVING  as in SEARCHING
     FETCHING   observe(), and nothing keeps the keys from it  allowed for good     ARRIVED
 
 ``record_saved_keys()`` allows reads in any stage. With the copy from its store, a member is like a
 running one that is cut off, and like that one it does without a quorum or its cluster's consent.
+
+An older peer that leaves needs the program now, to hand its replicas over. But while no seed has
+an address, that peer may never have had the keys either, so it ends only the start's wait.
 
 A member that leaves stays in its stage, because it ends its waits without the keys. One whose
 program does the joining, as with ``open_cluster``, stays ``UNGUARDED``.
@@ -35,6 +41,8 @@ class ArrivalStage(Enum):
     STARTING = auto()
     """The first join has not begun, so the lack of obstacles proves nothing."""
     SEARCHING = auto()
+    RELIEVING = auto()
+    """The search goes on, but the start does not wait for it."""
     FETCHING = auto()
     ARRIVED = auto()
 
@@ -70,7 +78,12 @@ class Arrival:
     @property
     def is_awaited(self) -> bool:
         """Return whether a start has reason to wait, which it has even with saved keys."""
-        return self.stage not in (ArrivalStage.UNGUARDED, ArrivalStage.ARRIVED)
+        return self.stage in (ArrivalStage.STARTING, ArrivalStage.SEARCHING, ArrivalStage.FETCHING)
+
+    @property
+    def is_searching(self) -> bool:
+        """Return whether the member has yet to find its cluster, or that there is none."""
+        return self.stage in (ArrivalStage.SEARCHING, ArrivalStage.RELIEVING)
 
     def expect(self) -> None:
         """Refuse reads, because the member is going to look for its cluster."""
@@ -89,14 +102,21 @@ class Arrival:
 
     def record_elder(self) -> None:
         """Record that an older peer is established, so that the other seeds can add nothing."""
-        if self.stage is ArrivalStage.SEARCHING:
+        if self.is_searching:
             self.stage = ArrivalStage.FETCHING
+
+    def record_leaver(self, *, are_seeds_unresolved: bool) -> None:
+        """Record that an older peer is leaving."""
+        if self.is_readable or not are_seeds_unresolved:
+            self.record_elder()
+        elif self.is_searching:
+            self.stage = ArrivalStage.RELIEVING
 
     def observe(self, obstacles: Obstacles) -> None:
         """Advance as far as the present obstacles allow."""
         if obstacles.is_leaving:
             return
-        if self.stage is ArrivalStage.SEARCHING and not obstacles.is_joining:
+        if self.is_searching and not obstacles.is_joining:
             self.stage = ArrivalStage.FETCHING
         if self.stage is not ArrivalStage.FETCHING or obstacles.is_fetching:
             return

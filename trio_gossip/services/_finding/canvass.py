@@ -37,13 +37,13 @@ class Canvass:
 
     Attributes:
         first: The peers to ask at once.
-        is_settled: Whether a peer has given a sufficient answer.
+        verdict: The sufficient answer that a peer has given, or None.
     """
 
     def __init__(self, peers: Iterable[Member], sufficient: Collection[Answer]) -> None:
         oldest_first = sorted(peers, key=lambda peer: peer.life)
         self.first = oldest_first[:PEERS_ASKED]
-        self.is_settled = False
+        self.verdict: Answer | None = None
         self._unasked = deque(oldest_first[PEERS_ASKED:])
         self._sufficient = sufficient
 
@@ -64,10 +64,15 @@ class Canvass:
         elders = [member for member in members if member.life < local.life]
         return cls(elders, {Answer.ESTABLISHED, Answer.LEAVING})
 
+    @property
+    def is_settled(self) -> bool:
+        """Return whether a peer has given a sufficient answer."""
+        return self.verdict is not None
+
     def record(self, answer: Answer) -> Member | None:
         """Record an answer, and return the peer to ask in place of one that abstains."""
         if answer in self._sufficient:
-            self.is_settled = True
+            self.verdict = answer
         # In a reload, other programs of the host may be older than the old workers.
         if answer is Answer.ABSTAINS and self._unasked:
             return self._unasked.popleft()

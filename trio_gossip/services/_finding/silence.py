@@ -222,6 +222,11 @@ class Silence:
         """Return whether every seed is this member's own host."""
         return all(target is not None and self._is_here(target) for _, target in self._silent_since)
 
+    @property
+    def are_all_unresolved(self) -> bool:
+        """Return whether there are seeds, and none has an address."""
+        return bool(self._silent_since) and not self._hosts
+
     def _is_here(self, target: Address) -> bool:
         """Return whether a target is on this host, and is no separate process that is missing."""
         is_alone = self._peers.table.active <= 1
