@@ -11,7 +11,7 @@ import os
 from flask import Flask
 from recipes import TOKEN_SECONDS, is_revoked
 
-from trio_gossip import start_member
+from trio_gossip import PeerUnreachableError, start_member
 
 STORE = os.environ["TRIO_GOSSIP_STORE"]  # without one, the application must not start
 
@@ -20,10 +20,13 @@ app = Flask(__name__)
 
 def get_cluster():
     """Return this process's member. The first call starts it."""
-    cluster = start_member(bind="127.0.0.1", cluster="shop", store=STORE, env=True)
-    if not cluster.config.quorum:  # with it, the recipes refuse to work without the keys
-        cluster.within(10).wait_ready()  # a member that was cut off fetches the keys again
-    return cluster
+    return start_member(bind="127.0.0.1", cluster="shop", store=STORE, env=True)
+
+
+@app.errorhandler(PeerUnreachableError)
+def unavailable(_error):
+    """Respond to a read without the cluster's keys or the quorum, or to an unconfirmed write."""
+    return {"detail": "try again later"}, 503
 
 
 @app.post("/revoke/<token_id>")

@@ -165,14 +165,15 @@ def test_the_flask_application_revokes_without_its_quorum_and_then_fails(monkeyp
     pytest.importorskip("flask")
     monkeypatch.setenv("TRIO_GOSSIP_STORE", str(tmp_path / "gossip.db"))
 
-    with trio_gossip.start_member(bind="127.0.0.1:0", quorum=["127.0.0.2"]) as member:
+    options = {"quorum": ["127.0.0.2"], "start_timeout": 0.1}
+    with trio_gossip.start_member(bind="127.0.0.1:0", **options) as member:
         monkeypatch.setattr(trio_gossip, "start_member", lambda **_options: member)
-        views = runpy.run_path(str(ROOT / "docs/examples/tokens_app.py"))
-        with pytest.raises(PeerUnreachableError, match="not ready"):
-            views["check"]("stolen")
-        with pytest.raises(PeerUnreachableError, match="no quorum"):
-            views["revoke"]("stolen")
-        assert member.expiring("revoked", ttl=recipes.TOKEN_SECONDS).get_json("stolen")
+        client = runpy.run_path(str(ROOT / "docs/examples/tokens_app.py"))["app"].test_client()
+        assert client.get("/check/stolen").status_code == 503
+        revoked = member.within(60).expiring("revoked", ttl=recipes.TOKEN_SECONDS)
+        with revoked.changes() as changes:
+            assert client.post("/revoke/stolen").status_code == 503
+            assert next(changes).key == "stolen"
 
 
 def play_with_keepers(path, test):

@@ -1,10 +1,10 @@
-"""A Celery task that publishes its progress to the cluster."""
+"""Celery tasks that publish their progress to the cluster, and read its shared keys."""
 
 import os
 
 from celery import Celery
 
-from trio_gossip import start_member
+from trio_gossip import PeerUnreachableError, start_member
 
 # A directory stands in for Celery's own broker, so that this example needs no server.
 os.makedirs("queue", exist_ok=True)
@@ -21,3 +21,8 @@ def get_cluster():
 def export():
     for percent in (50, 100):
         get_cluster().publish_json("progress", f"export: {percent} %")
+
+
+@app.task(autoretry_for=[PeerUnreachableError], retry_backoff=True, max_retries=20)
+def get_flag(name):
+    return get_cluster().shared.get_json(f"flag/{name}")

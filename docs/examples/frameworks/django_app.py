@@ -1,9 +1,10 @@
-"""A Django site in one file: settings, a view and its URL."""
+"""A Django site in one file: settings, views and their URLs."""
 
 from django.conf import settings
 from django.core.wsgi import get_wsgi_application
 from django.http import JsonResponse
 from django.urls import path
+from django.utils.deprecation import MiddlewareMixin
 
 from trio_gossip import CallTimeoutError, PeerUnreachableError, QuestionRefusedError, start_member
 
@@ -21,6 +22,21 @@ def shorten(_request, text):
     return JsonResponse({"short": short})
 
 
-urlpatterns = [path("shorten/<text>", shorten)]
-settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=["127.0.0.1"])
+def get_flag(_request, name):
+    return JsonResponse({name: get_cluster().shared.get_json(f"flag/{name}")})
+
+
+class UnavailableMiddleware(MiddlewareMixin):
+    def process_exception(self, _request, error):
+        if isinstance(error, PeerUnreachableError):
+            return JsonResponse({"detail": "try again later"}, status=503)
+        return None
+
+
+urlpatterns = [path("shorten/<text>", shorten), path("flags/<name>", get_flag)]
+settings.configure(
+    ROOT_URLCONF=__name__,
+    ALLOWED_HOSTS=["127.0.0.1"],
+    MIDDLEWARE=[f"{__name__}.UnavailableMiddleware"],
+)
 application = get_wsgi_application()

@@ -3,6 +3,7 @@
 from contextlib import asynccontextmanager
 
 from fastapi import FastAPI, HTTPException
+from fastapi.responses import JSONResponse
 
 from trio_gossip import CallTimeoutError, PeerUnreachableError, QuestionRefusedError, open_member
 
@@ -24,3 +25,13 @@ async def shorten(text: str):
         return {"short": await cluster.ask_any_json("role=worker", "shorten", text, timeout=5)}
     except (QuestionRefusedError, PeerUnreachableError, CallTimeoutError) as error:
         raise HTTPException(503, "no worker is available") from error
+
+
+@app.get("/flags/{name}")
+async def get_flag(name: str):
+    return {name: app.state.cluster.shared.get_json(f"flag/{name}")}
+
+
+@app.exception_handler(PeerUnreachableError)
+async def unavailable(_request, _error):
+    return JSONResponse({"detail": "try again later"}, status_code=503)

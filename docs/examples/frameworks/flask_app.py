@@ -18,3 +18,13 @@ def shorten(text):
         return {"short": get_cluster().ask_any_json("role=worker", "shorten", text, timeout=5)}
     except (QuestionRefusedError, PeerUnreachableError, CallTimeoutError):
         return {"detail": "no worker is available"}, 503
+
+
+@app.get("/flags/<name>")
+def get_flag(name):
+    return {name: get_cluster().shared.get_json(f"flag/{name}")}
+
+
+@app.errorhandler(PeerUnreachableError)
+def unavailable(_error):
+    return {"detail": "try again later"}, 503

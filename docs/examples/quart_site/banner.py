@@ -9,9 +9,14 @@ from hypercorn.trio import serve
 from quart import request
 from quart_trio import QuartTrio
 
-from trio_gossip import open_member
+from trio_gossip import PeerUnreachableError, open_member
 
 app = QuartTrio(__name__)
+
+
+@app.errorhandler(PeerUnreachableError)
+async def unavailable(_error):
+    return {"detail": "try again later"}, 503
 
 
 @app.put("/banner")
