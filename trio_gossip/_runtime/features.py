@@ -324,9 +324,7 @@ class Features:
         return self._search.unanswered_seeds()
 
     def _is_stranded(self) -> bool:
-        return self._search.contacts.is_stranded(
-            has_had_peers=self.readiness.has_had_peers, has_store=self.store is not None
-        )
+        return self._search.is_stranded(has_store=self.store is not None)
 
     async def _ask_peers(self) -> None:
         await self._search.ask_peers()

@@ -141,6 +141,8 @@ class Rejoin:
         self._search_at = math.inf
         """The time of the next round of the only survivor's search, if one is in progress."""
         self._search_until = 0.0
+        self.has_rejoined_seed = False
+        """Whether a seed has ever accepted a retry, of which no call of ``join`` is told."""
 
     def start(self) -> None:
         """Start the attempts, or resume them after a leave."""
@@ -382,6 +384,8 @@ class Rejoin:
                 self._seeds[address] = peer
             if done is not None:
                 done(members, error, peer)
+            elif joining and error is None:
+                self.has_rejoined_seed = True
 
         # Only seeds, which a user supplied, may introduce unknown members. Otherwise two clusters
         # would merge when a member of one reuses the address of a failed member of the other.

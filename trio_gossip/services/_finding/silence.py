@@ -223,6 +223,11 @@ class Silence:
         return all(target is not None and self._is_here(target) for _, target in self._silent_since)
 
     @property
+    def is_any_here(self) -> bool:
+        """Return whether a seed is on this member's own host, whatever its port."""
+        return any(host.is_local or self._peers.is_own(name) for name, host in self._hosts.items())
+
+    @property
     def are_all_unresolved(self) -> bool:
         """Return whether there are seeds, and none has an address."""
         return bool(self._silent_since) and not self._hosts

@@ -25,28 +25,29 @@ class Contacts:
     Attributes:
         has_seeds: Whether it was started with any. A call of ``join`` raises an error of its own.
         has_reached_seed: Whether one has accepted it, or has turned out to be this member itself.
+        has_met_other_host: Whether it has ever had a peer on another host.
     """
 
     has_seeds: bool = False
     has_reached_seed: bool = False
+    has_met_other_host: bool = False
 
-    def is_stranded(self, *, has_had_peers: bool, has_store: bool) -> bool:
-        """Return whether the member's keys end with it, although they were meant for others.
+    def is_stranded(self, *, has_had_peers: bool, is_on_seed_host: bool, has_store: bool) -> bool:
+        """Return whether the member's keys end with its host, although they were meant for others.
 
         A member without seeds is alone on purpose, and so at times is one that is its own seed.
-        A store keeps the keys for a later start.
+        A store keeps the keys for a later start. The workers of a host find each other even if
+        they are all cut off, so they count as a cluster only on a seed's host.
         """
-        is_alone_by_fault = self.has_seeds and not self.has_reached_seed and not has_had_peers
-        return is_alone_by_fault and not has_store
+        has_met_cluster = self.has_met_other_host or (has_had_peers and is_on_seed_host)
+        return self.has_seeds and not (self.has_reached_seed or has_met_cluster or has_store)
 
     def ends_stranded(self, *, has_had_peers: bool, has_store: bool, has_silent_seed: bool) -> bool:
-        """Return whether a member that stops now has kept its keys from its cluster for good.
+        """Return whether a member that stops now has kept its keys from everybody for good.
 
         While it runs, a member that is one of several seeds may be the first server, which the
         others will join. A script that has taken a stopped server's port looks the same. Once
         either has stopped, nobody can get its keys.
         """
-        if self.is_stranded(has_had_peers=has_had_peers, has_store=has_store):
-            return True
-        has_missed_others = self.has_seeds and has_silent_seed and not has_had_peers
-        return has_missed_others and not has_store
+        has_missed_seed = has_silent_seed or not self.has_reached_seed
+        return self.has_seeds and has_missed_seed and not (has_had_peers or has_store)
