@@ -255,6 +255,19 @@ def test_service_updates_are_gossiped_and_replaced_by_key():
     assert {m.service for m in bench.messages(ServiceNews)} == {ECHO}
 
 
+def test_a_retracted_update_is_not_gossiped():
+    def tell_and_retract(host):
+        host.tell("key", b"outdated")
+        host.tell("other", b"current")
+        host.retract("key")
+        host.retract("never queued")
+
+    bench = ServiceBench()
+    act(bench, tell_and_retract)
+    bench.wait(1.0)
+    assert {m.payload for m in bench.messages(ServiceNews, to="a")} == {b"current"}
+
+
 def test_a_direct_update_is_sent_immediately_and_only_to_its_recipient():
     bench = ServiceBench()
     bench.know("b")
