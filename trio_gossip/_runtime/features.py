@@ -127,6 +127,7 @@ class Features:
             silent_seeds=self._unanswered_seeds,
             stored=None if store is None else store.jobs,
             catch_up=self._fetch_job_writes,
+            counted=self._writes_progressed,
         )
         self.history.forgetters.append(self.jobs.forget_member)
         self.rpc_server = RpcServer(host, self.readiness, self.draining, self._ask_peers)
@@ -176,6 +177,8 @@ class Features:
             quorum=self.quorum,
             store=self.store,
             is_stranded=self._is_stranded,
+            describe_minority=self.jobs.describe_minority,
+            is_written_off=self.jobs.is_written_off,
         )
         self._all: tuple[Feature, ...] = (
             journal,
@@ -214,6 +217,7 @@ class Features:
             is_passing_on=lambda: self.store is not None and self.expiring.mesh.is_passing_on(),
             gave_up=lambda: self.jobs.fetch.give_up(),  # noqa: PLW0108
             receipted=self._writes_progressed,
+            withholds_receipts=self._has_yet_to_tell,
         )
         return State.of(config, wall.read_ms, self._state_changed, file=file, neighbours=neighbours)
 
@@ -329,6 +333,9 @@ class Features:
     async def _ask_peers(self) -> None:
         await self._search.ask_peers()
 
+    def _has_yet_to_tell(self, name: str) -> bool:
+        return self.jobs.has_yet_to_tell(name)
+
     def _writes_progressed(self) -> None:
         self.confirmer.wake()
 
@@ -353,7 +360,8 @@ class Features:
         if opened.service == TOPICS_SERVICE:
             await self.topics.serve(opened.source, opened.payload, stream)
         elif opened.service == EXPIRING_SERVICE:
-            await self.expiring.mesh.serve(opened.source, stream)
+            if not self._has_yet_to_tell(opened.source):  # otherwise the peer dials again
+                await self.expiring.mesh.serve(opened.source, stream)
         elif opened.service == SYNC_SERVICE:
             await serve_syncs(self._host, self.store, opened.payload, stream)
         elif is_marked(opened.payload):

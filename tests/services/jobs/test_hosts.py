@@ -454,3 +454,149 @@ def test_a_refused_stream_shows_a_closed_port_until_the_peer_sends_something():
 def test_a_refused_stream_shows_nothing_of_a_peer_that_responds_to_datagrams():
     _, link = refuse_a_stream(has_responded=True)
     assert not link.is_closed
+
+
+# -- what confirm asks ----------------------------------------------------------------------------
+
+
+def outnumbering(counter):
+    """Return the members that keep a side from confirming."""
+    wait = counter.hosts.outnumbered(counter.now)
+    return "" if wait is None else "".join(wait.members)
+
+
+@pytest.mark.parametrize(
+    ("others", "silent", "awaited"),
+    [
+        ("ab", "a", ""),
+        ("ab", "ab", "ab"),
+        ("a", "a", ""),
+        ("abd", "ab", ""),
+        ("abde", "abd", "abd"),
+    ],
+)
+@pytest.mark.parametrize("silence", [Counter.suspect, Counter.remove])
+def test_a_side_is_outnumbered_only_with_under_half_of_the_hosts(others, silent, awaited, silence):
+    counter = Counter("c", others)
+    silence(counter, *silent)
+    assert outnumbering(counter) == awaited
+
+
+def test_a_failure_counts_before_the_next_decision():
+    counter = Counter("c", "ab")
+    counter.board.set_members([member("c")], lambda _: False, counter.now, is_isolated=False)
+    wait = counter.hosts.outnumbered(counter.now)
+    assert wait == Wait(("a", "b"), ("a", "b"), counter.now + LIMIT)
+
+
+@pytest.mark.parametrize(
+    "end",
+    [lambda c: c.run_for(2), lambda c: c.forget("a"), lambda c: c.join("a"), lambda c: c.join("x")],
+    ids=["limit", "forget", "return", "new host"],
+)
+@pytest.mark.parametrize("silence", [Counter.suspect, Counter.remove])
+def test_a_side_stays_outnumbered_until_something_ends_that(end, silence):
+    counter = Counter("c", "ab")
+    counter.remove("a")
+    silence(counter, "b")
+    counter.run_for(LIMIT - 1)
+    assert outnumbering(counter) == "ab"
+    end(counter)
+    assert not outnumbering(counter)
+
+
+@pytest.mark.parametrize(("absent", "awaited"), [("ab", ""), ("abc", "abc")])
+def test_a_newcomer_counts_the_hosts_that_it_is_told_of(absent, awaited):
+    counter = Counter("z", "d", age=0)
+    counter.hear("d", report(100, *absent))
+    counter.run_for(99)
+    assert outnumbering(counter) == awaited
+    counter.run_for(1)
+    assert not outnumbering(counter)
+
+
+@pytest.mark.parametrize(("listed_for", "awaited"), [(1, "abc"), (STABLE, "")])
+def test_a_report_outlasts_a_host_that_is_listed_only_briefly(listed_for, awaited):
+    counter = Counter("z", "ad", age=0)
+    counter.hear("d", report(100, *"abc"))
+    counter.run_for(listed_for)
+    assert not outnumbering(counter)
+    counter.remove("a")
+    assert outnumbering(counter) == awaited
+
+
+def test_an_outnumbered_member_vouches_for_a_newcomer_once_that_has_the_report():
+    counter = Counter("d", "abc")
+    counter.join("d2")
+    assert not counter.hosts.has_yet_to_tell("d2", counter.now)
+    counter.suspect(*"abc")
+    counter.join("z")
+    assert counter.hosts.has_yet_to_tell("d2", counter.now)
+    for name in ("d2", "z"):
+        counter.tables.peers[name].session.theirs = 1
+    assert not counter.hosts.has_yet_to_tell("d2", counter.now)
+    assert counter.hosts.has_yet_to_tell("z", counter.now), "no message has a report yet"
+    counter.run_for(LEASE)
+    assert not counter.hosts.has_yet_to_tell("z", counter.now)
+
+
+def test_the_start_of_a_wait_is_told_to_all_peers_once():
+    counter = Counter("d", "abce")
+    counter.remove(*"abc")
+    counter.board.stalls.take_polled()
+    counter.run_for(LEASE)
+    assert list(counter.board.stalls.take_polled()) == [counter.tables.peers["e"]]
+    counter.run_for(LEASE)
+    assert not counter.board.stalls.take_polled()
+
+
+MANY = [chr(0x100 + number) for number in range(64)]
+
+
+@pytest.mark.parametrize(("suspects", "asks"), [(2, False), (4, True)])
+def test_a_member_without_jobs_asks_all_peers_only_if_many_are_in_doubt(suspects, asks):
+    counter = Counter("a", MANY)
+    counter.suspect(*MANY[:suspects])
+    assert bool(counter.board.stalls.take_polled()) is asks
+
+
+def try_update(counter, name, state):
+    changed = attrs.evolve(member(name), state=state)
+    if changed.is_active:
+        counter.members[name] = changed
+    else:
+        del counter.members[name]
+    return counter.board.try_update_member(changed, member("a"), counter.now)
+
+
+@pytest.mark.parametrize(
+    ("state", "awaited"),
+    [(MemberState.FAILED, "bcd"), (MemberState.SUSPECT, "bcd"), (MemberState.LEFT, "cd")],
+)
+def test_a_change_without_a_count_is_part_of_the_next_one(state, awaited):
+    counter = Counter("a", [*"bcd", *MANY])
+    assert try_update(counter, "b", state)
+    counter.remove(*MANY, have_ended=True)
+    counter.remove(*"cd")
+    assert outnumbering(counter) == awaited
+
+
+@pytest.mark.parametrize(("age", "side"), [(1, Side.OUTVOTED), (STABLE, Side.MAJORITY)])
+def test_a_host_that_joins_without_a_count_gets_its_vote_in_time(age, side):
+    counter = Counter("c", "b")
+    assert try_update(counter, "d", MemberState.ALIVE)
+    counter.now += age
+    counter.suspect("b")
+    assert counter.side is side
+
+
+def test_a_count_is_spared_only_while_few_hosts_are_in_doubt_and_no_job_exists():
+    counter = Counter("a", MANY)
+    spared = [try_update(counter, name, MemberState.SUSPECT) for name in MANY[:5]]
+    assert spared == [True, True, True, True, False]
+
+    counter = Counter("a", "bc")
+    assert not try_update(counter, "b", MemberState.SUSPECT)
+    assert try_update(counter, "d", MemberState.ALIVE)
+    counter.board.offer(PLAIN, counter.now)
+    assert not try_update(counter, "e", MemberState.ALIVE)

@@ -1,5 +1,7 @@
 """The jobs service warns of a peer only if it keeps refusing this member as not admitted."""
 
+import math
+
 import pytest
 
 from tests.services.jobs.ranked import CLAIMING, OFFERING
@@ -34,6 +36,15 @@ def fail_streams(world, error, seconds):
 def test_only_a_refusal_as_not_admitted_is_reported(world, error, warns):
     fail_streams(world, error, 2 * MOST_OF_THE_TIME)
     assert bool(world.host.remarks) == warns
+
+
+def test_a_member_that_asks_only_to_count_the_hosts_does_not_warn_of_jobs():
+    world = Served("ab")
+    world.boards["a"].stalls.polled[world.boards["a"].tables.peers["b"]] = None
+    world.service.call(None, 0)
+    fail_streams(world, NOT_ADMITTED, 2 * MOST_OF_THE_TIME)
+    assert world.boards["a"].tables.peers["b"].link.asked_at < math.inf
+    assert not world.host.remarks
 
 
 def test_another_error_between_refusals_restarts_the_wait(world):

@@ -15,7 +15,7 @@ from trio_gossip._model.members import MemberState
 from trio_gossip.services._jobs.hosts import LATE_LEASES, OUTVOTED_PATIENCES
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Collection
 
     from trio_gossip._model.members import Member
     from trio_gossip._runtime.host import DriverHost
@@ -33,6 +33,11 @@ class Forgotten:
         """The time until which each member stays hidden even if the engine takes it for alive."""
         self._refuted_at = -math.inf
         """The engine's ``refuted_at`` when the last member was hidden."""
+
+    @property
+    def hidden(self) -> Collection[str]:
+        """Return the names of the members that the board is not told of."""
+        return self._hidden.keys()
 
     def awaited(self) -> set[str]:
         """Return the silent members that can be forgotten, even if they count as active."""

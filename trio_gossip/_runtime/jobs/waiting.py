@@ -1,4 +1,4 @@
-"""What a member says while its jobs wait for silent hosts. ``services/_jobs/hosts.py`` decides."""
+"""What a member says while jobs or writes wait for hosts. ``services/_jobs/hosts.py`` decides."""
 
 from __future__ import annotations
 
@@ -29,17 +29,32 @@ MEMBERS_NAMED_MAX: Final = 32
 
 def describe_wait(wait: Wait, now: float) -> str:
     """Return which hosts are silent, when the jobs resume, and how to end the wait."""
+    ending = _describe_end(wait, now, further='"trio-gossip jobs"')
+    return f"silent hosts may be running the jobs: {_list_hosts(wait)}. Jobs resume here {ending}"
+
+
+def describe_wait_of_writes(wait: Wait, now: float) -> str:
+    """Return the same for the error of ``confirm``."""
+    ending = _describe_end(wait, now, further="the next error")
+    return f"the silent hosts are {_list_hosts(wait)}. Writes are confirmed again {ending}"
+
+
+def _list_hosts(wait: Wait) -> str:
     hosts = ", ".join(wait.hosts[:HOSTS_NAMED_MAX])
     if len(wait.hosts) > HOSTS_NAMED_MAX:
         hosts += f" and {len(wait.hosts) - HOSTS_NAMED_MAX} more"
+    return hosts
+
+
+def _describe_end(wait: Wait, now: float, *, further: str) -> str:
+    """Return how a wait ends. ``further`` is what names the members beyond the limit."""
     command = shlex.join(["trio-gossip", "forget", *wait.members[:MEMBERS_NAMED_MAX]])
     text = (
-        f"silent hosts may be running the jobs: {hosts}. Jobs resume here when members there"
-        f" respond, or in {max(0.0, wait.until - now):.0f} s. If those members are down, end the"
-        f" wait with cluster.forget() for each of them, or with: {command}"
+        f"when members there respond, or in {max(0.0, wait.until - now):.0f} s. If those members"
+        f" are down, end the wait with cluster.forget() for each of them, or with: {command}"
     )
     if len(wait.members) > MEMBERS_NAMED_MAX:
-        text += ' (then "trio-gossip jobs" names further members)'
+        text += f" (then {further} names further members)"
     return text
 
 

@@ -55,7 +55,7 @@ def job_table(
             adds_something = merge(records[name], record) != records[name]
             if adds_something:
                 service.restore(name, record)
-        if is_running and service.is_used:
+        if is_running and records.held:
             wake()
 
     def dump() -> list[Row]:

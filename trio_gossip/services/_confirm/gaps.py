@@ -43,6 +43,7 @@ class Reason(Enum):
     NOT_READY = auto()
     NEW_QUORUM = auto()
     MINORITY = auto()
+    OUTNUMBERED = auto()
     OUTVOTED = auto()
     LEFT = auto()
     STRANDED = auto()
@@ -71,6 +72,7 @@ _RULES: Final = {
     Reason.NOT_READY: _Rule(Verdict.WAIT, "is not ready"),
     Reason.NEW_QUORUM: _Rule(Verdict.ASK_AGAIN, "has only just got its quorum"),
     Reason.MINORITY: _Rule(Verdict.WAIT, "lists live members on too few hosts of its quorum"),
+    Reason.OUTNUMBERED: _Rule(Verdict.WAIT, "reaches under half of the hosts, and has no store"),
     Reason.OUTVOTED: _Rule(Verdict.GIVE_UP, "is not ready"),
     Reason.LEFT: _Rule(Verdict.GIVE_UP, "has left"),
     Reason.STRANDED: _Rule(Verdict.GIVE_UP, "has reached none of its seeds, and has no store"),

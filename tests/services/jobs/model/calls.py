@@ -12,7 +12,6 @@ class CallingProgram(Program):
         if self.world.disks is not None:
             for name, row in self.world.disks[process.name].items():
                 self.board.tables.publish(name, self.build.decode_record_untrusted(row))
-                self.service.is_used = True
 
     def drain(self):
         self.board.set_readiness(is_open=False)

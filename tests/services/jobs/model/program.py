@@ -45,8 +45,7 @@ class Program:
         self.board.set_members(
             members, lambda name: name == has_ended, process.now, is_isolated=process.is_isolated
         )
-        if self.service.is_used:
-            self.wake()
+        self.wake()
 
     def member_failed(self, member, *, has_ended):
         """Take the news that a member has failed although its host responds."""
