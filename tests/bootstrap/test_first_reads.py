@@ -106,6 +106,18 @@ async def test_a_member_without_the_keys_writes_watches_and_reads_the_state_of_m
             assert (old.shared.get("early"), revoked(old).get("early")) == (b"1", b"2")
 
 
+async def test_a_flush_waits_for_dns_no_longer_than_jobs_do(network):
+    async with old_member(network):
+        outage = dns_outage(network)
+        async with newcomers(network) as (new,):
+            revoked(new).set("early", b"1")
+            with trio.fail_after(20), pytest.raises(PeerUnreachableError, match="cut off"):
+                await revoked(new).flush()
+            outage.end()
+            await new.wait_ready()
+            assert await revoked(new).flush() == ()
+
+
 async def test_a_wrong_key_is_named(network):
     async with old_member(network), newcomers(network, key=Key.generate()) as (new,):
         await network.run_for(40)

@@ -181,7 +181,8 @@ async def test_a_call_does_not_wait_for_a_newcomer_to_fetch_the_settled_keys(gos
             nursery.start_soon(join)
             await a.wait_member("new")
             await kind.write(a, "k")
-            assert len(kind.of(gossip_network.cluster_of("new")).items()) < 1000
+            with pytest.raises(PeerUnreachableError, match="has not had the cluster's keys"):
+                kind.of(gossip_network.cluster_of("new")).items()
             nursery.cancel_scope.cancel()
 
 

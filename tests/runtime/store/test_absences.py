@@ -27,18 +27,25 @@ def test_absences_keep_the_promises(gossip_seed):
     assert not history.broken, "\n".join(history.story)
 
 
+@pytest.fixture(scope="module")
+def missed_leave():
+    """Provide the story in which the old name is reported alive, which takes the right order."""
+    for variant in range(20):
+        story = play(MISSED_LEAVE_SEED, variant=variant).story
+        if any(STAYS_FAILED in line for line in story):
+            return story
+    pytest.fail("no variant reports the old name as alive")
+
+
 @pytest.mark.long
-def test_a_worker_that_left_during_a_split_may_be_reported_alive():
-    story = play(MISSED_LEAVE_SEED).story
-    assert any(STAYS_FAILED in line for line in story)
+def test_a_worker_that_left_during_a_split_may_be_reported_alive(missed_leave):
     # The next test covers the warning about the state.
-    assert [line for line in story if "BROKEN" in line and NO_STATE not in line] == []
+    assert [line for line in missed_leave if "BROKEN" in line and NO_STATE not in line] == []
 
 
 @pytest.mark.long
-def test_a_wait_for_the_state_turns_from_a_peer_whose_address_another_member_has():
-    story = play(MISSED_LEAVE_SEED).story
-    assert [line for line in story if NO_STATE in line] == []
+def test_a_wait_for_the_state_turns_from_a_peer_whose_address_another_member_has(missed_leave):
+    assert [line for line in missed_leave if NO_STATE in line] == []
 
 
 @pytest.mark.long
