@@ -9,6 +9,7 @@ import trio
 
 from tests.project.promises.recipe import Recipe
 from tests.project.promises.verdicts import check_most, check_never
+from tests.tiers import first_in_ci
 from trio_gossip import PeerUnreachableError
 
 LOST = "a confirmed write was lost"
@@ -55,6 +56,9 @@ FLAGS = Flags(Recipe.find("guides/confirm.md", "async def set_flag("))
 
 # A run has only one kind, because the round trip for one would give the other time to spread.
 EACH_KIND = pytest.mark.parametrize("keys", [TOKENS, FLAGS], ids=["expiring", "shared"])
+ONE_KIND_IN_CI = pytest.mark.parametrize(
+    "keys", first_in_ci(1, [TOKENS, FLAGS]), ids=["expiring", "shared"]
+)
 
 
 class Ledger:

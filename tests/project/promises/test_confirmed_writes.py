@@ -10,7 +10,7 @@ import random
 import pytest
 import trio
 
-from tests.project.promises.ledger import EACH_KIND, LOST, Ledger
+from tests.project.promises.ledger import EACH_KIND, LOST, ONE_KIND_IN_CI, Ledger
 from tests.project.promises.verdicts import find_broken_promise
 from trio_gossip import open_member
 from trio_gossip.services._jobs.hosts import Hosts
@@ -115,7 +115,7 @@ def test_without_confirm_a_power_cut_loses_a_write_in_spite_of_stores(keys):
 
 
 @pytest.mark.history(4, quick=0)
-@EACH_KIND
+@ONE_KIND_IN_CI
 async def test_a_confirmed_write_outlives_the_pods_of_a_small_side(gossip_network, keys):
     await play_split(gossip_network, keys)
 

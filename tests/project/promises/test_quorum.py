@@ -11,7 +11,7 @@ from functools import partial
 import pytest
 import trio
 
-from tests.project.promises.ledger import EACH_KIND, STALE, TOKENS, Ledger, Tokens
+from tests.project.promises.ledger import EACH_KIND, ONE_KIND_IN_CI, STALE, TOKENS, Ledger, Tokens
 from tests.project.promises.recipe import Recipe
 from tests.project.promises.verdicts import find_broken_promise
 from trio_gossip import open_member
@@ -85,7 +85,7 @@ async def test_a_third_host_without_a_store_loses_no_confirmed_write(gossip_netw
 
 
 @pytest.mark.history(4, quick=0)
-@EACH_KIND
+@ONE_KIND_IN_CI
 async def test_a_confirmed_write_holds_while_the_stores_are_down_in_turn(gossip_network, keys):
     await play_outages_of_stores(gossip_network, keys)
 
