@@ -23,6 +23,7 @@ Addresses and joining
     * ``own_address.py``: the advertised address, if none was given.
 Readiness
     * ``readiness.py``: the reasons why a member is not ready. Features set them, and listen to it.
+    * ``key_gate.py``: refuses reads until the member has had its cluster's keys.
     * ``name_hold.py``: keeps a process unready that has lost its name to another.
     * ``quorum.py``: the quorum's lease, and its effect on readiness.
 Shutdown

@@ -171,7 +171,7 @@ def test_a_call_to_the_own_member_raises_only_if_it_could_never_end(
 
 def test_a_read_in_the_own_loop_raises_the_timeout_of_its_call():
     async def main():
-        thread = Mock(["loop", "_driver"], loop=asyncio.get_running_loop())
+        thread = Mock(loop=asyncio.get_running_loop())
         thread.call.side_effect = AssertionError("the read goes on waiting")
         future = Future()
         future.set_exception(TimeoutError("the call's own"))
