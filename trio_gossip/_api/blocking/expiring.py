@@ -67,7 +67,8 @@ class BlockingExpiring(ExpiringView[BlockingReading[StateChange]]):
 
     def _check_read(self, what: str, text: str) -> None:
         self._thread.check_running()  # after a stop or a fork, the copy gets no more updates
-        check_text(what, text)
+        if type(text) is not str:  # this saves each ordinary read a call
+            check_text(what, text)
 
     def _write(self, key: str, value: bytes | None, ttl: float) -> bool:
         self._thread.check_running()
