@@ -25,7 +25,7 @@ def get_cluster():
 
 @app.errorhandler(PeerUnreachableError)
 def unavailable(_error):
-    """Respond to a read without the cluster's keys or the quorum, or to an unconfirmed write."""
+    """Respond to a check on a member that is not ready, or to an unconfirmed write."""
     return {"detail": "try again later"}, 503
 
 
@@ -39,4 +39,7 @@ def revoke(token_id):
 
 @app.get("/check/<token_id>")
 def check(token_id):
-    return {"revoked": is_revoked(get_cluster(), token_id)}
+    cluster = get_cluster()
+    if not cluster.is_ready:  # its copy may be old: it was cut off, or has started from its store
+        raise PeerUnreachableError("this member is not ready")
+    return {"revoked": is_revoked(cluster, token_id)}

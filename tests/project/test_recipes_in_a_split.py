@@ -176,6 +176,20 @@ def test_the_flask_application_revokes_without_its_quorum_and_then_fails(monkeyp
             assert next(changes).key == "stolen"
 
 
+@pytest.mark.sockets
+def test_the_flask_application_accepts_no_token_while_it_catches_up(monkeypatch, tmp_path):
+    pytest.importorskip("flask")
+    monkeypatch.setenv("TRIO_GOSSIP_STORE", str(tmp_path / "gossip.db"))
+
+    with trio_gossip.start_member(bind="127.0.0.1:0") as ready:
+        member = Unready(ready)
+        monkeypatch.setattr(trio_gossip, "start_member", lambda **_options: member)
+        client = runpy.run_path(str(ROOT / "docs/examples/tokens_app.py"))["app"].test_client()
+        assert client.get("/check/good").status_code == 503
+        member.is_ready = True
+        assert client.get("/check/good").json == {"revoked": False}
+
+
 def play_with_keepers(path, test):
     """Run a test with the members ``a`` and ``b``, and two keepers that share a host and a file."""
     network = AsyncioNetwork()
