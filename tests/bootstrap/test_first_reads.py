@@ -218,6 +218,24 @@ async def test_a_reload_during_an_outage_of_dns_hands_over_no_empty_state(networ
                 assert_has_keys(second)
 
 
+@pytest.mark.parametrize("join", [[], [NEW]], ids=str)
+async def test_a_script_that_waits_for_the_keys_ends_no_wait_for_dns(network, join):
+    async with old_member(network):
+        outage = dns_outage(network)
+        async with (
+            newcomers(network, "first") as (first,),
+            newcomers(network, "script", join=join) as (script,),
+            newcomers(network, "second") as (second,),
+        ):
+            await network.run_for(40)
+            for member in (first, script, second):
+                assert_refuses(member)
+            outage.end()
+            await network.run_for(10)
+            for member in (first, script, second):
+                assert_has_keys(member)
+
+
 async def test_a_neighbour_with_the_keys_makes_up_for_dns(network):
     async with old_member(network), newcomers(network, "first"):
         dns_outage(network)

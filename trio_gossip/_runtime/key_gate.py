@@ -47,6 +47,11 @@ class KeyGate:
         self.arrival = Arrival()
         readiness.listeners.append(self._observe)
 
+    @property
+    def is_fetching_first_keys(self) -> bool:
+        """Return whether the member refuses reads, and waits for keys from a peer or a store."""
+        return not self.arrival.is_readable and self._readiness.is_fetching
+
     def expect(self) -> None:
         """Refuse reads until the keys arrive. Call this before the member runs."""
         if self._host.config.wire == "native":  # the other protocols carry no such keys
