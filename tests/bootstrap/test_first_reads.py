@@ -223,17 +223,28 @@ async def test_a_script_that_waits_for_the_keys_ends_no_wait_for_dns(network, jo
     async with old_member(network):
         outage = dns_outage(network)
         async with (
-            newcomers(network, "first") as (first,),
+            newcomers(network, "a", "b") as (first, _),
             newcomers(network, "script", join=join) as (script,),
             newcomers(network, "second") as (second,),
         ):
-            await network.run_for(40)
+            await network.run_for(10)  # the script gives up a minute after its start
             for member in (first, script, second):
                 assert_refuses(member)
             outage.end()
             await network.run_for(10)
             for member in (first, script, second):
                 assert_has_keys(member)
+
+
+async def test_the_workers_of_a_first_host_are_ready_once_dns_says_no_such_name(network):
+    network.unresolvable("seeds")
+    outage = dns_outage(network)
+    async with newcomers(network, "a", "b", "c") as members:
+        await network.run_for(60)
+        outage.end()
+        await network.run_for(5)
+        assert [member.is_ready for member in members] == [True] * 3
+        assert [member.shared.get(COUNT) for member in members] == [0] * 3
 
 
 async def test_a_neighbour_with_the_keys_makes_up_for_dns(network):
