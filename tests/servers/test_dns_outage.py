@@ -128,12 +128,15 @@ def test_a_web_server_responds_with_503_until_dns_is_back(tmp_path, recipe, star
         server, path, correct = start_recipe(host, recipe)
         client = host.python("-c", CLIENT, path)
         client.expect("503")
+        log = ""
+        while len(WORKER_START.findall(log)) < 2:  # one worker can respond before the other starts
+            log += server.read_line() + "\n"
 
         start_name_server(host)
         assert client.read_all() == correct
 
         server.kill()
-        log = server.read_all()
+        log += server.read_all()
     assert "DNS gives no answer for the seed seeds.test" in log
     assert len(WORKER_START.findall(log)) == 2, log
     assert "Traceback" not in log, log
