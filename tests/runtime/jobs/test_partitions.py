@@ -5,6 +5,8 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
+from trio_gossip import MemberState
+
 pytestmark = pytest.mark.long
 
 
@@ -106,3 +108,53 @@ async def test_killed_pods_do_not_count_although_their_addresses_vanish(gossip_n
         await gossip_network.run_for(60)
         (successor,) = runs.active
         assert successor in survivors
+
+
+async def wait_until_suspected(member, names):
+    with trio.fail_after(10):
+        while any(member.member(name).state is MemberState.ALIVE for name in names):
+            await trio.sleep(0.05)
+
+
+@pytest.mark.parametrize("delay", [2.5, 10], ids=["before the wait", "during the wait"])
+async def test_a_newcomer_on_the_small_side_runs_no_job(gossip_network, delay):
+    migrations = []
+
+    async def migrate():
+        migrations.append(trio.current_time())
+
+    async with (
+        running(gossip_network, "ab") as (runs, _, _),
+        gossip_network.cluster("new") as new,
+    ):
+        gossip_network.partition(["a"], ["b", "new"])  # "a" wins the tie
+        await wait_until_suspected(gossip_network.cluster_of("b"), ["a"])
+        await gossip_network.run_for(delay)
+        await new.join(["b"])
+        assert new.member("a") is None
+        with trio.move_on_after(1):  # it comes first, as the singleton's rival would hold it up too
+            await new.run_once("migration", migrate)
+        runs.add_to(new)
+        await gossip_network.run_for(20)
+        assert migrations == []
+        assert runs.active == {"a"}
+        assert not runs.have_overlapped
+
+
+async def test_a_newcomer_stops_no_job_while_a_host_without_jobs_is_silent(gossip_network):
+    """The host "a" wins the tie, and "new" ranks above the runner but cannot start."""
+    runs = Runs()
+    async with gossip_network.clusters("a", "older") as (_, old):
+        runs.add_to(old)
+        await gossip_network.run_for(15)
+        gossip_network.isolate("a")
+        await wait_until_suspected(old, ["a"])
+        async with gossip_network.cluster("new") as new:
+            await new.join(["older"])
+            assert [each.name for each in new.owners("job", 3) if each.name != "a"] == [
+                "new",
+                "older",
+            ]
+            runs.add_to(new)
+            await gossip_network.run_for(20)
+            assert (runs.active, runs.starts) == ({"older"}, 1)

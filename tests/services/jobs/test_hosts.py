@@ -6,7 +6,7 @@ import attrs
 import pytest
 
 from tests.services.jobs.boards import VERSIONS
-from tests.services.jobs.ranked import LEASED, NAME, ONCE, PLAIN, RUNNING
+from tests.services.jobs.ranked import CLAIMING, LEASED, NAME, ONCE, PLAIN, RUNNING
 from tests.services.jobs.served import STREAM, Served
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.errors import PeerUnreachableError
@@ -298,6 +298,59 @@ def test_a_waiting_member_stops_what_the_other_side_could_run(spec, is_shared, s
     counter.run_for(LEASE)
     job.start()
     assert counter.hosts.stops(job) is stops
+
+
+@pytest.mark.parametrize(
+    ("absentee", "flags", "stops"),
+    [("b", 0, False), ("b", wire.PRESENT, True), ("b", None, True), ("x", 0, True)],
+    ids=["without the job", "with the job", "never heard", "never met"],
+)
+@pytest.mark.parametrize("silence", [Counter.suspect, Counter.remove])
+def test_a_told_member_stops_a_job_unless_it_knows_that_no_absentee_has_it(
+    absentee, flags, stops, silence
+):
+    counter = Counter("c", "abd")
+    job = counter.board.offer(PLAIN, counter.now)
+    counter.run_for(0)
+    if flags is not None:
+        counter.give_entry("b", flags)
+    silence(counter, "b")
+    counter.hear("a", report(100, absentee))
+    job.start()
+    assert (counter.side, counter.hosts.stops(job)) == (Side.TOLD, stops)
+
+
+def test_an_absentee_without_jobs_stays_known_while_the_reports_go_on():
+    counter = Counter("c", "abd")
+    job = counter.board.offer(PLAIN, counter.now)
+    counter.give_entry("b", 0)
+    counter.remove("b")
+    for _ in range(3):
+        counter.hear("a", report(100, "b"))
+        counter.run_for(STABLE)
+    job.start()
+    assert (counter.side, counter.hosts.stops(job)) == (Side.TOLD, False)
+
+
+@pytest.mark.parametrize(
+    ("silent", "flags", "rivals"),
+    [
+        ("cde", CLAIMING, "cde"),
+        ("cde", RUNNING, ""),
+        ("cde", CLAIMING | wire.LEASED, ""),
+        ("cde", wire.PRESENT, ""),
+        ("c", CLAIMING, ""),
+    ],
+)
+@pytest.mark.parametrize("silence", [Counter.suspect, Counter.remove])
+def test_before_the_wait_the_absentees_are_rivals_of_a_new_claim(silent, flags, rivals, silence):
+    counter = Counter("a", "bcde")
+    silence(counter, *silent)
+    counter.join("n")
+    counter.give_entry("n", flags)
+    found = counter.hosts.absent_rivals(counter.tables.peers["n"])
+    assert found == [wire.member_id(member(name)) for name in rivals]
+    assert counter.report("n") is None
 
 
 def with_a_failed_runner(runner="b", flags=RUNNING):

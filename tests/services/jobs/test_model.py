@@ -3,9 +3,10 @@
 import pytest
 
 from tests.services.jobs.model.builds import Build
-from tests.services.jobs.model.history import WORKERS, History
+from tests.services.jobs.model.history import WORKERS, WORKS, History
 from tests.services.jobs.model.program import WAIT_SECONDS
 from trio_gossip.services._jobs.hosts import Hosts
+from trio_gossip.services._jobs.reminders import Reminders
 from trio_gossip.services._jobs.tables import PeerOutbox, Tables
 
 pytestmark = pytest.mark.long
@@ -100,6 +101,47 @@ def test_the_model_notices_a_smaller_side_that_does_not_stop(monkeypatch):
     monkeypatch.setattr(Hosts, "stops", lambda self, job: False)
     history, _ = with_a_runner_cut_off(0, 30)
     assert "two runners" in history.ledger.faults
+
+
+def with_a_newcomer(seed, delay, build):
+    """Return the faults of a small side that grows, and the jobs that its newcomer has run."""
+    works = [work for work in WORKS if not work.majority_of]  # those do not count hosts
+    history = History(seed, Build(), works=works)
+    history.world.run_for(25)
+    newcomer = history.grow_small_side(delay, build)
+    runs = [run for runs in history.ledger.runs.values() for run in runs]
+    return dict(history.ledger.faults), {run.work.key for run in runs if run.process is newcomer}
+
+
+@pytest.mark.history(2)
+@pytest.mark.parametrize("delay", [0.5, 2.5, 4, 12])
+@pytest.mark.parametrize("is_previous", [False, True], ids=["current", "previous"])
+def test_a_newcomer_on_the_smaller_side_runs_no_job(gossip_seed, delay, is_previous, previous):
+    assert with_a_newcomer(gossip_seed, delay, previous if is_previous else Build()) == ({}, set())
+
+
+def test_the_model_notices_a_newcomer_that_starts_before_the_wait(monkeypatch):
+    monkeypatch.setattr(Hosts, "absent_rivals", lambda self, peer: [])
+    _, keys = with_a_newcomer(0, 2.5, Build())
+    assert keys
+
+
+def with_a_runner_that_dies_reporting(seed):
+    history = History(seed, Build())
+    history.world.loss = 0.0  # or nobody may hear of the success
+    history.world.run_for(25)
+    history.die_reporting()
+    return dict(history.ledger.faults)
+
+
+@pytest.mark.history(6)
+def test_every_call_returns_although_the_runner_dies_while_it_reports(gossip_seed):
+    assert with_a_runner_that_dies_reporting(gossip_seed) == {}
+
+
+def test_the_model_notices_members_that_pass_no_success_on(monkeypatch):
+    monkeypatch.setattr(Reminders, "note", lambda self, name: None)
+    assert "once-only call still waits" in with_a_runner_that_dies_reporting(0)
 
 
 def test_the_model_notices_members_that_send_no_records(monkeypatch):

@@ -46,6 +46,7 @@ class CallingProgram(Program):
         self._works[work.key], build = work, self.build
         spec = build.JobSpec(
             work.key,
+            tag=work.tag,
             majority_of=work.majority_of,
             is_sticky=work.sticky,
             voters=work.voters,

@@ -54,14 +54,14 @@ class History:
     In three of eight histories, half of all new processes run the ``previous`` build.
     """
 
-    def __init__(self, seed, build, previous=None):
+    def __init__(self, seed, build, previous=None, works=WORKS):
         self.world = world = World(seed)
         self.rng, self.ledger = world.rng, Ledger(world)
         self.build = build
         self.previous = previous if seed % 4 == 1 or seed % 8 == 2 else None
         self.onces, self.steps = [], []
         # Each seed ranks the members differently.
-        self.works = [attrs.evolve(work, key=f"{work.key}-{seed}") for work in WORKS]
+        self.works = [attrs.evolve(work, key=f"{work.key}-{seed}") for work in works]
         world.disks = defaultdict(dict) if seed % 2 == 0 else None
         world.loss = self.rng.choice([0.0, 0.0, 0.05])
         for name in (*AGENTS, *WORKERS):
@@ -264,6 +264,59 @@ class History:
         if seconds < WAIT_SECONDS:
             self.ledger.counted_splits.append(interval)
         world.run_for(seconds)
+
+    def grow_small_side(self, delay, build):
+        """Cut a runner and an agent off, and start a worker there. It learns of no suspect.
+
+        All workers call a new once-only job.
+        """
+        world, name = self.world, f"new-{self.rng.randrange(100)}"
+        small = [self.runner(self.works[0]), AGENTS[0], name]
+        links = [(one, other) for one in small for other in world.processes if other not in small]
+        self._set_links(links + [link[::-1] for link in links])
+        interval = world.now, world.now + delay + RUNNER_SECONDS
+        self.ledger.splits.append(interval)
+        self.ledger.counted_splits.append(interval)
+        self.add_once()
+        world.run_for(delay)
+
+        process = Process(world, name, build, ())
+        program = CallingProgram(process, self.ledger)
+        program.board.expect(world.now + 5)
+        process.join(world.processes[AGENTS[0]], learns_suspects=False)
+        for work in self.works:
+            program.offer(work)
+        self.offer_once(self.onces[-1], process)
+        world.run_for(RUNNER_SECONDS)
+        return process
+
+    def die_reporting(self):
+        """End the only worker that may run a once-only job before all have heard of its success.
+
+        One of the members that have heard may end too.
+        """
+        world, work = self.world, Work("import", is_once=True, tag="role=voter")
+        runner = world.processes["w1"]
+        function = runner.program.function
+        untold = self.rng.sample(WORKERS[1:], self.rng.choice([1, 2]))
+
+        def end_soon_after(each, *arguments):
+            outcome = yield from function(each, *arguments)
+            if each is work:
+                self._set_links({(runner.name, name) for name in untold})
+                world.after(delay := self.rng.uniform(0.01, 0.15), runner, partial(self.kill, "w1"))
+                if self.rng.random() < 0.5:
+                    witness = world.processes[self.rng.choice(AGENTS)]
+                    end = partial(self.kill, witness.name)
+                    world.after(delay + self.rng.uniform(0, 0.1), witness, end)
+            return outcome
+
+        runner.program.function = end_soon_after
+        for name in WORKERS:
+            self.offer_once(work, world.processes[name])
+        world.run_for(RUNNER_SECONDS)
+        assert not runner.is_alive
+        self.ledger.check_returned()
 
     def detour(self, name, seconds):
         """Let a worker reach the other members only through one agent."""

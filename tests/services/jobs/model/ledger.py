@@ -39,6 +39,7 @@ class Work:
     again: bool = False
     catch_up: float | None = None
     failure_rate: float = 0.0
+    tag: str | None = None
 
     def duration(self, rng):
         return rng.uniform(0, 3) if self.period_us or self.is_once else math.inf

@@ -132,8 +132,9 @@ class Process:
 
     # -- membership -----------------------------------------------------------------------
 
-    def join(self, seed):
-        self.view.update(seed.view | self.view)
+    def join(self, seed, *, learns_suspects=True):
+        unknown = () if learns_suspects else seed.suspects
+        self.view.update({k: v for k, v in seed.view.items() if v not in unknown} | self.view)
         seed.view[self.name] = self
         seed.program.members_changed()
         self.program.members_changed()
