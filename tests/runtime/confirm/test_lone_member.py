@@ -68,19 +68,19 @@ async def test_workers_that_have_only_found_each_other_confirm_nothing(network):
 
 
 @pytest.mark.parametrize("workers", ["a", "ab"])
-@pytest.mark.parametrize("seed", [SERVICE, f"{SERVICE}:7946", "pods:7946"])
-async def test_a_first_pod_confirms_once_its_service_lists_it(network, monkeypatch, seed, workers):
+@pytest.mark.parametrize("join", [SERVICE, f"{SERVICE}:7946", "pods:7946"])
+async def test_a_first_pod_confirms_once_its_service_lists_it(network, monkeypatch, join, workers):
     send_packet = Wire.send_packet
 
     def pass_only_tcp(wire, data, address, *arguments):
         if address.host != SERVICE:
             send_packet(wire, data, address, *arguments)
 
-    if seed != SERVICE:
+    if join != SERVICE:
         monkeypatch.setattr(Wire, "send_packet", pass_only_tcp)
     network.add_host(SERVICE)
     network.set_name("pods")
-    async with network.programs(serving(join=[seed]), *workers, host=POD) as members:
+    async with network.programs(serving(join=[join]), *workers, host=POD) as members:
         await trio.sleep(2)
         network.virtual_address(SERVICE, POD)
         network.set_name("pods", POD)
