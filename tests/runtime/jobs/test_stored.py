@@ -80,6 +80,30 @@ async def test_a_period_of_an_outage_runs_late_or_is_counted(
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("stop", ["crash", "terminate"])
+@pytest.mark.parametrize(("back_at", "runs"), [("03:00:04", 1), ("03:04:50", 1), ("03:05:01", 0)])
+async def test_a_period_of_a_short_restart_runs_once(gossip_network, stop, back_at, runs):
+    periods = []
+
+    async def report():
+        periods.append(current_job().period)
+
+    gossip_network.set_date(datetime.fromisoformat("2030-01-01 02:59Z"))
+    due = gossip_network.date.timestamp() + 60
+    async with gossip_network.clusters("a", **STORE) as (a,):
+        a.add_cron("job", "0 3 * * *", report)
+        await gossip_network.run_for(2)
+        await getattr(gossip_network, stop)("a")
+        gossip_network.set_date(datetime.fromisoformat(f"2030-01-01 {back_at}Z"))
+        for missed in (1 - runs, 0):  # a further restart repeats neither the run nor the report
+            a = await gossip_network.restart("a")
+            a.add_cron("job", "0 3 * * *", report)
+            await gossip_network.run_for(2)
+            assert periods == [due] * runs
+            assert counted("job_missed", a) == missed
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("again", [False, True])
 async def test_a_period_that_a_crash_interrupts_is_repeated_only_with_again(
     gossip_network, nursery, again

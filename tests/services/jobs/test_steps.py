@@ -29,10 +29,47 @@ def test_a_period_that_has_ended_is_not_repeated_in_spite_of_again():
     assert step_after(PeriodStage.ENDED, now=115, counted=110, again=True) is None
 
 
-@pytest.mark.parametrize(("offered_at", "action"), [(119, Action.RUN), (120, Action.SKIP)])
-def test_a_late_period_runs_only_if_it_began_after_the_offer(offered_at, action):
+@pytest.mark.parametrize(
+    ("offered_at", "action"), [(119, Action.RUN), (121, Action.RUN), (122, Action.SKIP)]
+)
+def test_a_late_period_runs_only_if_it_was_offered_in_its_first_tenth(offered_at, action):
     step = step_after(PeriodStage.ENDED, now=125, counted=110, offered_at=offered_at)
     assert step == (action, 120)
+
+
+@pytest.mark.parametrize(
+    ("stage", "counted", "step"),
+    [(PeriodStage.ENDED, 110, None), (PeriodStage.BEGUN, 100, (Action.SKIP, 110))],
+)
+def test_an_offer_early_in_a_period_that_has_begun_does_not_repeat_it(stage, counted, step):
+    assert step_after(stage, now=111, counted=counted, offered_at=111) == step
+
+
+def test_a_new_job_owes_no_period_from_just_before_its_offer():
+    spec = JobSpec("job", schedule=Every(10 * SECOND))
+    assert next_step(JobRecord(), spec, 121 * SECOND, 121 * SECOND) == (Action.START, 121 * SECOND)
+
+
+@pytest.mark.parametrize(
+    ("expression", "due", "seconds"),
+    [
+        ("0 3 * * *", "03:00", 300),
+        ("0 3 1 * *", "03:00", 300),
+        ("0,10 3 * * *", "03:00", 60),
+        ("0,10 3 * * *", "03:10", 300),
+        ("* 3 * * *", "03:58", 6),
+        ("* 3 * * *", "03:59", 300),
+    ],
+)
+def test_the_time_for_a_late_offer_follows_from_the_gap_to_the_next_period(
+    expression, due, seconds
+):
+    spec = JobSpec("job", schedule=Cron(expression, UTC))
+    period = int(datetime.fromisoformat(f"2030-01-01 {due}Z").timestamp()) * SECOND
+    record = JobRecord(counted=period - 1, mark=Mark(period - 1, 1, PeriodStage.ENDED, 1))
+    last = period + seconds * SECOND
+    assert next_step(record, spec, last + 1, last) == (Action.RUN, period)
+    assert next_step(record, spec, last + 1, last + 1) == (Action.SKIP, period)
 
 
 @pytest.mark.parametrize(

@@ -25,6 +25,16 @@ CLOCK_WAIT_SECONDS: Final = 3 * 3600.0
 cron. If that period lies further ahead, and beyond the next one, the schedule is set back.
 """
 
+LATE_OFFER_SHARE: Final = 0.1
+"""The share of a period, from its start, in which an offer of the job is still in time for it. So a
+restart of the only process skips no period. A cron period lasts until the next one begins.
+"""
+
+LATE_OFFER_SECONDS: Final = 300.0
+"""Maximum seconds of that share. After a later offer, the period is missed: the job may have been
+switched off on purpose, or the record may come from a store that has missed the period's run.
+"""
+
 CATCH_UP_MAX: Final = 100
 """Maximum number of periods that ``catch_up`` makes up at once. If more are within its time, only
 the latest one runs, and the others are reported as missed.
@@ -179,12 +189,17 @@ def _step_for_due_periods(
 
     period = first_runnable(spec, settled_until, latest, now)
     is_runnable = period <= latest
-    # Only catch_up makes up for a period that began while no member offered the job. As for a new
-    # job, which starts from its offer, the first period owed is the one strictly after the offer.
-    was_offered = offered_at is None or offered_at < latest
+    # Only catch_up makes up for a period for which no member has offered the job in time.
+    was_offered = offered_at is None or offered_at <= _offer_deadline(schedule, latest)
     if is_runnable and (was_offered or spec.catch_up is not None):
         return ScheduleStep(Action.RUN, period)
     return ScheduleStep(Action.SKIP, latest)
+
+
+def _offer_deadline(schedule: Schedule, period: int) -> int:
+    """Return the last time at which an offer is in time for a period."""
+    length = schedule.after(period) - period
+    return period + round(min(LATE_OFFER_SHARE * length, 1e6 * LATE_OFFER_SECONDS))
 
 
 def _step_for_last_period(record: JobRecord) -> ScheduleStep | None:
