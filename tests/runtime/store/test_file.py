@@ -249,6 +249,7 @@ def test_a_failed_batch_does_not_replace_newer_changes():
     backlog.put("t", "a", b"2")
     backlog.remove("t", "b", b"2")
     backlog.put_back(failed)
+    backlog.extend_round()
     batch = backlog.take()
     assert dict(batch.writes) == {("t", "a"): b"2", ("t", "c"): b"1"}
     assert dict(batch.removals) == {("t", "b"): b"2"}

@@ -150,6 +150,16 @@ def test_the_file_opens_after_each_of_a_hundred_kills(path, kills):
     assert keys == 100
 
 
+def test_a_kill_at_each_commit_of_a_once_only_job_leaves_all_its_writes_or_a_repeat(path):
+    command = [sys.executable, Path(__file__).with_name("killed_import.py"), path]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=10 * PATIENCE)
+    assert done.returncode == 0, done.stderr
+    outcomes = done.stdout.splitlines()
+    assert set(outcomes) == {"repeated", "whole"}
+    assert outcomes.count("repeated") >= 5, "the writes took too few transactions"
+    assert outcomes[-1] == "whole"  # that kill came after `run_once` had returned
+
+
 FORKING = """
 import itertools, os, sys
 from trio_gossip import start_member

@@ -3,10 +3,10 @@
 Importing any part of it raises ConfigError if Python has no SQLite that can run its statements.
 
 ``keeper.py`` loads the file before the engine starts. Changes go into a backlog (``table.py``),
-which a thread (``writer.py``) saves on a timer. It writes nothing to a file that is read late, or
-has replaced another, until the member has judged that file. ``file.py`` has the format,
-``locks.py`` the locks, and ``backup.py`` makes backups. The test kit runs the same code on a
-database in memory.
+which decides the order in which they are saved. A thread (``writer.py``) saves it on a timer. It
+writes nothing to a file that is read late, or has replaced another, until the member has judged
+that file. ``file.py`` has the format, ``locks.py`` the locks, and ``backup.py`` makes backups. The
+test kit runs the same code on a database in memory.
 
 ``filling.py`` records whether the file has ever held the cluster's keys.
 

@@ -11,15 +11,11 @@ from trio_gossip.services._jobs.record_codec import decode_record_untrusted, enc
 from trio_gossip.services._jobs.wire import JOB_BYTES_MAX
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from trio_gossip._runtime.host import DriverHost
-    from trio_gossip._runtime.jobs.once_writes import OnceFetch
+    from trio_gossip._runtime.jobs.runners import Runners
     from trio_gossip._runtime.store.keeper import Keeper
     from trio_gossip._runtime.store.table import Row
-    from trio_gossip.services._jobs.archive import Archive
     from trio_gossip.services._jobs.record import JobRecord
-    from trio_gossip.services._jobs.service import Jobs
 
 JOBS: Final = "jobs"
 
@@ -32,37 +28,61 @@ class JobRecords:
         self.save = keeper.save
 
     def keep(self, name: bytes, record: JobRecord) -> None:
-        """Queue a changed record."""
-        self._backlog.put(JOBS, name.hex(), encode_record(record))
+        """Queue a changed record. If it is a success, the member must have the job's writes."""
+        put = self._backlog.put_success if record.is_done else self._backlog.put
+        put(JOBS, name.hex(), encode_record(record))
 
     def drop(self, name: bytes, record: JobRecord) -> None:
         """Queue the removal of a dropped record."""
         self._backlog.remove(JOBS, name.hex(), encode_record(record))
 
 
-def job_table(
-    host: DriverHost, records: Archive, service: Jobs, fetch: OnceFetch, wake: Callable[[], None]
-) -> Table:
-    """Return the table that loads the file into a member's job records."""
+class JobLoader:
+    """The table that loads a file into a member's job records."""
 
-    def load(rows: list[Row], is_running: bool) -> None:
+    def __init__(self, host: DriverHost, keeper: Keeper, stored: JobRecords, jobs: Runners) -> None:
+        self._host = host
+        self._keeper = keeper
+        self._stored = stored
+        self._jobs = jobs
+        self._late: dict[bytes, JobRecord] = {}
+        """The successes of a file whose shared keys are merged only when it is judged."""
+        self.table = Table(JOBS, _merge_rows, self._load, self._dump, self._late.clear, self._judge)
+
+    def _load(self, rows: list[Row], is_running: bool) -> None:
         for key, row in rows:
             try:
                 name, record = _decode_row(key, row)
             except (ValueError, DecodeError):
-                host.bump("job_malformed")
+                self._host.bump("job_malformed")
                 continue
-            adds_something = merge(records[name], record) != records[name]
-            if adds_something:
-                service.restore(name, record)
-        if is_running and records.held:
-            wake()
+            if record.is_done and self._keeper.is_file_late:
+                self._late[name] = record
+            else:
+                self._restore(name, record)
+        if is_running:
+            self._wake()
 
-    def dump() -> list[Row]:
-        names = [name for name in records.held if name not in fetch.unfetched]
-        return [(name.hex(), encode_record(records[name])) for name in names]
+    def _judge(self) -> bool:
+        while self._late:
+            self._restore(*self._late.popitem())
+        self._wake()
+        return True
 
-    return Table(JOBS, _merge_rows, load, dump)
+    def _restore(self, name: bytes, record: JobRecord) -> None:
+        held = self._jobs.board.records[name]
+        if merge(held, record) != held:
+            self._jobs.service.restore(name, record)
+
+    def _wake(self) -> None:
+        if self._jobs.board.records.held:
+            self._jobs.wake()
+
+    def _dump(self) -> list[Row]:
+        for name, record in self._jobs.board.records.held.items():
+            if name not in self._jobs.fetch.unfetched:
+                self._stored.keep(name, record)
+        return []
 
 
 def _decode_row(key: str, row: bytes) -> tuple[bytes, JobRecord]:

@@ -76,7 +76,9 @@ class Writer:
         self._is_writable = False
         """Whether a write has succeeded since the last failure."""
         self._has_more = False
-        """Whether the last batch has left changes in the backlog."""
+        """Whether changes are left of a round that takes several attempts, or wait behind it."""
+        self._is_amid_round = False
+        """Whether the last attempt has left its round unfinished."""
 
     def step(self) -> float:
         """Read and write what is due, and return the seconds until the next step."""
@@ -87,6 +89,7 @@ class Writer:
             self._locked_steps += 1
             pause = _YIELD_SECONDS if self._locked_steps < LOCKED_TRIES else self._fail(error)
         except Exception as error:  # whatever it is, the member must keep running and report it
+            self._backlog.extend_round()
             pause = self._fail(error)
         else:
             self._locked_steps = 0
@@ -124,18 +127,23 @@ class Writer:
         if not file.is_checked or self.accepted != file.replacements:
             return
         # Without changes, a transaction still shows early whether the file can be written.
-        if self._is_writable and file.exists and not backlog:
+        is_all_saved = not backlog and self.saved == backlog.added
+        if self._is_writable and file.exists and is_all_saved:
             return
         batch = backlog.take()
+        is_long_round = self._is_amid_round or not batch.completes
+        self._is_amid_round = True
         is_written = False
         try:
             is_written = file.write(batch)
         finally:
             if not is_written:
                 backlog.put_back(batch)
-        # Before the first change, `completes` is 0 although nothing is left.
-        self._has_more = not batch.completes and bool(backlog)
+        # What has waited for a long round must not wait for the timer too. The backlog is asked
+        # because `completes` is 0 before the first change, although nothing is left.
+        self._has_more = is_long_round and bool(backlog)
         if is_written:
+            self._is_amid_round = self._has_more and not batch.completes
             self.saved = max(self.saved, batch.completes)
             self.error = None
             self._is_writable = True
