@@ -60,22 +60,16 @@ async def test_a_singleton_does_not_wait_for_the_store(alone):
 
 
 @pytest.mark.parametrize(
-    ("method", "hold", "waits"),
-    [
-        ("run_once", Hold.STATE, True),
-        ("run_once", Hold.LEAVING, False),
-        ("run_while_owner", Hold.STATE, False),
-    ],
+    ("method", "hold"),
+    [("run_once", Hold.STATE), ("run_once", Hold.LEAVING), ("run_while_owner", Hold.STATE)],
 )
-async def test_only_a_once_only_call_on_a_member_that_stays_waits_for_readiness(
-    alone, method, hold, waits
-):
+async def test_a_call_whose_function_has_returned_does_not_wait_for_readiness(alone, method, hold):
     async def migrate():
         readiness_of(alone).set(hold, "held")
 
     with trio.move_on_after(MOMENT) as waiting:
         await getattr(alone, method)("job", migrate)
-    assert waiting.cancelled_caught == waits
+    assert not waiting.cancelled_caught
 
 
 @pytest.mark.parametrize("patience", [1.0, 1.1, 1.3])

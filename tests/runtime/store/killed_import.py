@@ -8,13 +8,16 @@ import itertools
 import os
 import signal
 import sys
+import threading
 
 import trio
 
 from trio_gossip import open_member
 from trio_gossip._runtime.store import table
 from trio_gossip._runtime.store.file import StoreFile
+from trio_gossip._runtime.store.job_records import JobRecords
 from trio_gossip._runtime.store.opening import check_store  # noqa: F401 - loaded before the forks
+from trio_gossip._runtime.store.writer import Writer
 
 KEYS = [f"price/{number}" for number in range(10)]
 
@@ -36,7 +39,17 @@ async def import_prices(cluster, runs):
 
 async def run_until_killed(path, commits, pipe):
     table.BATCH_BYTES_MAX = 4000  # three keys
-    write, runs, counter = StoreFile.write, [], itertools.count(1)
+    runs, counter, is_done = [], itertools.count(1), threading.Event()
+    write_step, keep, write = Writer._write, JobRecords.keep, StoreFile.write
+
+    def write_once_done(writer):  # as on a slow disk, the success finds all writes unsaved
+        if not runs or is_done.is_set():
+            write_step(writer)
+
+    def keep_and_tell(records, name, record):
+        keep(records, name, record)
+        if record.is_done:
+            is_done.set()
 
     def write_or_die(file, batch):
         is_written = write(file, batch)
@@ -44,7 +57,7 @@ async def run_until_killed(path, commits, pipe):
             die()
         return is_written
 
-    StoreFile.write = write_or_die
+    Writer._write, JobRecords.keep, StoreFile.write = write_once_done, keep_and_tell, write_or_die
     async with opened(path) as cluster:
         await cluster.run_once("import", import_prices, cluster, runs)
         os.write(pipe, b"returned")

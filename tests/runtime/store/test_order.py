@@ -84,9 +84,9 @@ def test_a_removal_replaces_a_queued_success_of_its_job():
     assert not backlog
 
 
-@pytest.mark.parametrize("seed", range(10))
-def test_no_failure_lets_a_success_overtake_an_earlier_change(seed):
-    rng, backlog = random.Random(seed), Backlog()
+@pytest.mark.history(12, quick=4)
+def test_no_failure_lets_a_success_overtake_an_earlier_change(gossip_seed):
+    rng, backlog = random.Random(gossip_seed), Backlog()
     changed, saved, needs = {}, {}, {}
     for number in range(1, 300):
         record = number.to_bytes(2)
@@ -306,6 +306,12 @@ async def test_a_call_returns_while_more_is_written_than_the_store_can_save(goss
 @pytest.mark.long
 async def test_the_success_of_a_late_file_counts_only_with_its_keys(gossip_network, monkeypatch):
     monkeypatch.setattr(file_module, "PAGE_ROWS_MAX", 1)
+    load_page, seen = Keeper._load_page, []
+
+    def load_and_look(keeper, page):
+        load_page(keeper, page)
+        seen.append(any(job.is_done for job in a.jobs()))
+
     async with gossip_network.cluster("a", **STORE) as a:
         await run_import(a)
         for number in range(5):  # these pages follow the success
@@ -313,9 +319,10 @@ async def test_the_success_of_a_late_file_counts_only_with_its_keys(gossip_netwo
         await a.confirm()
         with gossip_network.lock_store("a"):
             a = await gossip_network.restart("a")
-        with trio.fail_after(60):
-            while not any(job.is_done for job in a.jobs()):
-                await trio.sleep(0.01)
+            monkeypatch.setattr(Keeper, "_load_page", load_and_look)
+        await trio.sleep(5)
+        assert set(seen) == {False}  # the shared keys are merged after the last page
+        assert [job.is_done for job in a.jobs()] == [True]
         assert len(a.shared.items("price/")) == len(KEYS)
 
 

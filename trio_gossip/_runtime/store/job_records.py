@@ -11,11 +11,15 @@ from trio_gossip.services._jobs.record_codec import decode_record_untrusted, enc
 from trio_gossip.services._jobs.wire import JOB_BYTES_MAX
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from trio_gossip._runtime.host import DriverHost
-    from trio_gossip._runtime.jobs.runners import Runners
+    from trio_gossip._runtime.jobs.once_writes import OnceFetch
     from trio_gossip._runtime.store.keeper import Keeper
     from trio_gossip._runtime.store.table import Row
+    from trio_gossip.services._jobs.archive import Archive
     from trio_gossip.services._jobs.record import JobRecord
+    from trio_gossip.services._jobs.service import Jobs
 
 JOBS: Final = "jobs"
 
@@ -40,11 +44,23 @@ class JobRecords:
 class JobLoader:
     """The table that loads a file into a member's job records."""
 
-    def __init__(self, host: DriverHost, keeper: Keeper, stored: JobRecords, jobs: Runners) -> None:
+    def __init__(
+        self,
+        host: DriverHost,
+        keeper: Keeper,
+        *,
+        records: Archive,
+        service: Jobs,
+        fetch: OnceFetch,
+        wake: Callable[[], None],
+    ) -> None:
         self._host = host
         self._keeper = keeper
-        self._stored = stored
-        self._jobs = jobs
+        self._stored = JobRecords(keeper)
+        self._records = records
+        self._service = service
+        self._fetch = fetch
+        self._wake_jobs = wake
         self._late: dict[bytes, JobRecord] = {}
         """The successes of a file whose shared keys are merged only when it is judged."""
         self.table = Table(JOBS, _merge_rows, self._load, self._dump, self._late.clear, self._judge)
@@ -70,17 +86,17 @@ class JobLoader:
         return True
 
     def _restore(self, name: bytes, record: JobRecord) -> None:
-        held = self._jobs.board.records[name]
+        held = self._records[name]
         if merge(held, record) != held:
-            self._jobs.service.restore(name, record)
+            self._service.restore(name, record)
 
     def _wake(self) -> None:
-        if self._jobs.board.records.held:
-            self._jobs.wake()
+        if self._records.held:
+            self._wake_jobs()
 
     def _dump(self) -> list[Row]:
-        for name, record in self._jobs.board.records.held.items():
-            if name not in self._jobs.fetch.unfetched:
+        for name, record in self._records.held.items():
+            if name not in self._fetch.unfetched:
                 self._stored.keep(name, record)
         return []
 
