@@ -1,5 +1,6 @@
 """An exception at a chosen moment of a function, as a signal handler would raise it."""
 
+import gc
 import sys
 
 
@@ -34,6 +35,9 @@ def interrupt_at(moment, function):
             if moments_left < 0:
                 raise Interrupt  # this also removes the hook
 
+    # A collection could finalize another test's generator, which would swallow the exception.
+    was_collecting = gc.isenabled()
+    gc.disable()
     try:
         sys.setprofile(on_event)
         function()
@@ -41,4 +45,6 @@ def interrupt_at(moment, function):
         pass
     finally:
         sys.setprofile(None)
+        if was_collecting:
+            gc.enable()
     return moments_left < 0

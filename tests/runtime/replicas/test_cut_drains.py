@@ -44,8 +44,11 @@ def test_the_last_holder_says_what_it_may_lose_if_the_last_flush_is_skipped(save
 
 
 def test_a_write_that_is_answered_just_before_the_cut_is_saved():
-    history = Stops(0, [Stop("block")], save=True, writes=0).play()
-    assert history.saved == history.accounts[0].answered == {b"w0"}
+    # On a slow link, the cut can come before the answer.
+    histories = [Stops(seed, [Stop("block")], save=True, writes=0).play() for seed in range(4)]
+    assert any(history.saved for history in histories)
+    for history in histories:
+        assert history.saved == history.accounts[0].answered
 
 
 @pytest.mark.parametrize(
