@@ -212,10 +212,10 @@ class Features:
         """Create the state service. Jobs and expiring keys need it, and are created later."""
         config = self._host.config
         neighbours = Neighbours(
-            has_job_history=lambda: self.jobs.board.records.has_history(),  # noqa: PLW0108
+            has_job_history=lambda: self.jobs.board.records.has_history(),  # noqa: PLW0108 - no jobs yet
             holds_lease=lambda: bool(config.quorum) and self.readiness.has_lease(),
             is_passing_on=lambda: self.store is not None and self.expiring.mesh.is_passing_on(),
-            gave_up=lambda: self.jobs.fetch.give_up(),  # noqa: PLW0108
+            gave_up=lambda: self.jobs.fetch.give_up(),  # noqa: PLW0108 - no jobs yet
             receipted=self._writes_progressed,
             withholds_receipts=self._has_yet_to_tell,
         )
