@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from trio_gossip._process import gil
+from trio_gossip._util import cpu_time
 
 
 @pytest.mark.skipif(not gil.has_gil(), reason="needs a GIL")
@@ -14,7 +15,7 @@ async def test_the_switch_interval_is_restored_although_the_process_is_idle(
     nursery, autojump_clock, monkeypatch
 ):
     idle = SimpleNamespace(process_time=lambda: 0, thread_time=lambda: 0)
-    monkeypatch.setattr(gil, "unpatched_time", idle)
+    monkeypatch.setattr(cpu_time, "unpatched_time", idle)
     before = sys.getswitchinterval()
     sys.setswitchinterval(0.005)
     try:

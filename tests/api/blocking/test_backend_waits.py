@@ -154,7 +154,7 @@ def test_a_call_to_the_own_member_raises_only_if_it_could_never_end(
     handler, has_choice, waits_for_slot, failure
 ):
     async def main():
-        thread = Mock(["loop", "_driver"], loop=asyncio.get_running_loop())
+        thread = Mock(["loop", "watch", "_driver"], loop=asyncio.get_running_loop())
         driver_of(thread).config.name = "web"
         driver_of(thread).features.rpc_server.by_name = {"name": handler}
         attempt = Attempt("web", "name", has_choice, False, waits_for_slot)

@@ -10,6 +10,7 @@ import trio.lowlevel
 
 from trio_gossip import AnswerError, start_member
 from trio_gossip._api.blocking.thread_function import ThreadFunction
+from trio_gossip._api.blocking.work_queue import WorkQueue
 from trio_gossip._runtime.rpc import server
 from trio_gossip._runtime.rpc.handler_context import RUNNING
 from trio_gossip.services._rpc.slots import Handler, Slots
@@ -26,7 +27,8 @@ class Call:
         monkeypatch.setattr(trio.lowlevel, "start_thread_soon", self._start_thread)
         context = copy_context()
         context.run(RUNNING.set, (Slots(100, print), self.handler))
-        function = ThreadFunction(self._function, (), self.posted.append)
+        queue = WorkQueue(self.posted.append, lambda: None)
+        function = ThreadFunction(self._function, (), self.posted.append, queue)
         self.running = function.start(context, self._on_end)
 
     def _start_thread(self, work, deliver):

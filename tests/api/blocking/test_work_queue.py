@@ -1,4 +1,4 @@
-"""How many threads a handler's calls wake, and that no call waits for the end of another."""
+"""How many threads a handler's calls wake, and that none of its first calls waits for another."""
 
 from unittest.mock import Mock
 
@@ -6,6 +6,7 @@ import outcome
 import pytest
 import trio
 
+from trio_gossip._api.blocking.thread_allowance import THREADS_UNCHECKED
 from trio_gossip._api.blocking.work_queue import WorkQueue
 
 
@@ -35,7 +36,7 @@ def threads(monkeypatch):
 
 
 def submit(count, run=None):
-    queue = WorkQueue()
+    queue = WorkQueue(Mock(), Mock())
     calls = [Mock(run=Mock(side_effect=run)) for _ in range(count)]
     for call in calls:
         queue.submit(call)
@@ -89,9 +90,28 @@ def test_a_thread_in_a_forked_child_does_not_need_the_lock(threads, count):
     def fork():  # another thread may hold the lock, and does not exist in the child
         queue._lock = None
 
-    queue = WorkQueue()
+    queue = WorkQueue(Mock(), Mock())
     calls = [Mock(run=fork, report=Mock(return_value=False)) for _ in range(count)]
     for call in calls:
         queue.submit(call)
     threads.arrive()
     calls[0].report.assert_called_once()
+
+
+def test_calls_beyond_the_allowance_wait_and_ask_for_one_check(threads):
+    def block():
+        if threads.coming:
+            threads.arrive()
+        else:
+            started.append(threads.started)
+
+    started = []
+    to_member = Mock()
+    queue = WorkQueue(to_member, Mock())
+    calls = [Mock(run=Mock(side_effect=block)) for _ in range(20)]
+    for call in calls:
+        queue.submit(call)
+    threads.arrive()
+    assert set(started) == {THREADS_UNCHECKED}
+    assert steps(calls) == [["run", "report"]] * 20
+    to_member.assert_called_once()

@@ -10,6 +10,9 @@ An ordinary call needs no trio task on either side: see ``direct_calls.py`` for 
 trio's loop per frame. Code that these callbacks reach may therefore run outside of any task.
 ``tests/process/test_poller.py`` fails if a release of trio removes what the poller reads.
 
+``work_queue.py`` hands the calls of a plain handler to worker threads, and ``thread_allowance.py``
+keeps those from starving the member's thread.
+
 ``_process/loop_pauses.py`` makes a saturated asyncio loop release the GIL. A kernel timer on the
 loop's CPU time starts it, so an idle loop is never woken for that.
 """

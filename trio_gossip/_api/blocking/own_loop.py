@@ -58,7 +58,7 @@ _IS_DELIBERATE: Final = ContextVar("the library itself holds up the loop", defau
 def blocking_backend(thread: ClusterThread, timeout: float | None = None) -> ThreadBackend:
     """Return the backend for a blocking view of a member."""
     if thread.loop is None:
-        return ThreadBackend(timeout)
+        return ThreadBackend(timeout, thread.watch.on_overdue)
     return _ViewBackend(thread, timeout)
 
 
@@ -90,7 +90,7 @@ class _ViewBackend(ThreadBackend):
     def __init__(
         self, thread: ClusterThread, timeout: float | None, reading: _Reading | None = None
     ) -> None:
-        super().__init__(timeout)
+        super().__init__(timeout, thread.watch.on_overdue)
         self._thread = thread
         self._reading = reading
 

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Any
 
 import attrs
 
-from trio_gossip._api.blocking.work_queue import WorkQueue
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._process.django_caches import call_with_own_caches
 from trio_gossip._process.django_connections import releasing_connections
@@ -21,6 +20,7 @@ if TYPE_CHECKING:
     from contextvars import Context
 
     from trio_gossip._api.blocking.mailbox import Post
+    from trio_gossip._api.blocking.work_queue import WorkQueue
 
 
 @attrs.frozen(eq=False)
@@ -39,7 +39,7 @@ class ThreadFunction(ForeignFunction):
     function: Callable[..., Any]
     variables: Variables
     to_member: Post
-    queue: WorkQueue = attrs.field(factory=WorkQueue, init=False)
+    queue: WorkQueue
 
     @property
     def is_available(self) -> bool:
