@@ -13,8 +13,8 @@ from 16 callers in that process, since real surges come from many workers.
   Declared failed: The rounds in which the caller saw a member declared failed.
 
 Each server runs with its default limit and with a small one, which for grpc.aio
-is maximum_concurrent_rpcs. "trio.to_thread" is a trio handler that computes in
-trio.to_thread.run_sync. Each round has new processes. It needs two idle cores.
+is maximum_concurrent_rpcs. The two kinds "to_thread" are async handlers that
+compute in a thread. Each round has new processes. It needs two idle cores.
 trio-gossip encrypts its traffic, and grpc.aio does not.
 """
 

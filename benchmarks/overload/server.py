@@ -59,6 +59,13 @@ def on_trio_with_threads(seconds, limit):
     trio.run(serve_member, handler, limit, trio.sleep)
 
 
+def on_asyncio_with_threads(seconds, limit):
+    async def handler(_):
+        return await asyncio.to_thread(compute, seconds)
+
+    asyncio.run(serve_member(handler, limit, asyncio.sleep))
+
+
 def on_threads(seconds, limit):
     with start_member("server", BIND) as cluster:
         cluster.answers("work", **limit)(lambda _: compute(seconds))
@@ -88,6 +95,7 @@ SERVERS = {
     "asyncio": on_asyncio,
     "trio": on_trio,
     "trio.to_thread": on_trio_with_threads,
+    "asyncio.to_thread": on_asyncio_with_threads,
     "threads": on_threads,
     GRPC: on_grpc,
 }

@@ -9,8 +9,10 @@ from trio_gossip._runtime import drain
 from trio_gossip.engine._detector import probe_round, suspicion, tracker
 from trio_gossip.services._finding import arrival, first_join
 from trio_gossip.services._jobs import hosts, job
+from trio_gossip.services._rpc import admission
 
 MACHINES = {
+    admission: [*admission.AdmissionState],
     arrival: [*arrival.ArrivalStage],
     drain: [*drain.DrainState],
     first_join: [*first_join.StartStage],

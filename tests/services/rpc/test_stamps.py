@@ -12,6 +12,7 @@ from trio_gossip import PeerUnreachableError, QuestionRefusedError
 from trio_gossip._model.failures import Outcome
 from trio_gossip.codec import DecodeError
 from trio_gossip.codec.messages import Answer, Ask, Piece
+from trio_gossip.services._rpc import caller
 from trio_gossip.services._rpc.channel import STREAM_BIT, TRANSFERS_MAX
 from trio_gossip.services._rpc.items import Inlet
 from trio_gossip.services._rpc.lateness import Stamp, Verdict
@@ -111,6 +112,23 @@ def test_a_stamp_arrives_on_the_servers_clock_unless_its_call_is_alone(link):
     link.wait(3)
     assert link.stamp_of(4) == Stamp(100, 108)
     assert link.stamp_of(1) is None
+
+
+@pytest.mark.parametrize("end", ["cancel", "time_out", "refusal"])
+def test_some_lone_calls_get_a_stamp_after_a_sign_of_overload(link, monkeypatch, end):
+    monkeypatch.setattr(caller, "LONE_STAMPS", 1)
+    link.settle()
+    if end == "refusal":
+        link.server.finish(link.server.started.pop(1), Outcome.BUSY)
+    else:
+        getattr(link.client, end)(1)
+    link.settle()
+    link.ask(8)
+    assert link.stamp_of(8) == Stamp(100, 108)
+    link.server.finish(link.server.started.pop(8), Outcome.ANSWERED)
+    link.settle()
+    link.ask(16)
+    assert link.stamp_of(16) is None
 
 
 @pytest.mark.parametrize("options", [{"timeout": math.inf}, {"timeout": 0}, {"claim": bool}])

@@ -24,7 +24,9 @@ If the connection breaks, or the detector declares ``b`` failed, the pending cal
 ``PeerUnreachableError``. ``_runtime/rpc/deadlines.py:Deadline`` covers all attempts of a call, and
 tells a timeout from a cancellation. Concurrent requests come with stamps. Just before step 5,
 ``services/_rpc/lateness.py:Lateness.judge`` may send a late call back, and
-``services/_rpc/caller.py:Caller.send_again`` then repeats its request. After an outage,
+``services/_rpc/caller.py:Caller.send_again`` then repeats its request. If calls time out while
+``_runtime/rpc/crowd.py:Crowd`` sees threads compute, ``services/_rpc/admission.py:Admission`` has
+step 4 refuse the surplus. After an outage,
 ``_runtime/renewal.py:Renewal`` has the owner of each silent connection replace it.
 
 A streaming call is an ordinary call whose items precede its response. The handler puts them into a

@@ -17,10 +17,8 @@ in a surge from many callers, no single connection shows enough of the backlog. 
 judge too, for the calls of all connections. It sees only the wait within the member, so that one
 caller's full link or wrong clock costs no other its calls.
 
-These rules do not replace a small ``limit``. If a handler awaits something before it computes, or
-computes in ``trio.to_thread.run_sync``, its calls start in time and queue afterwards, so the server
-recovers late. It also answers well below its capacity during a surge if the handler runs in a
-thread, streams, makes calls itself, awaits after computing, or is very short.
+These rules help only calls that wait before they start. ``admission.py`` has the rule for those
+that start in time, and then compete in threads.
 
 This module does no I/O and reads no clock.
 """
@@ -39,7 +37,7 @@ MEMBER_GRACE: Final = 0.1
 A connection's judge therefore goes first, and a single caller's flood costs the others little.
 """
 
-_PATIENCE_TOLERANCE: Final = 1.05
+PATIENCE_TOLERANCE: Final = 1.05
 """The factor up to which timeouts count as equal. A part of each passes before its call is sent."""
 
 
@@ -164,7 +162,7 @@ def _is_shed(stamp: Stamp, overload: _Overload, now: float) -> bool:
     if not is_in_older_half:
         return False
     # Such a call can end in time from its place in the queue, but perhaps not from the back.
-    is_more_patient = stamp.timeout > overload.timeout * _PATIENCE_TOLERANCE
+    is_more_patient = stamp.timeout > overload.timeout * PATIENCE_TOLERANCE
     if is_more_patient:
         return False
     # The head of the queue had no time left when the overload was found. If that improves only
