@@ -109,6 +109,23 @@ async def test_unused_threads_lapse(handler, autojump_clock):
     assert handler.allowance.threads == THREADS_UNCHECKED
 
 
+def test_a_check_that_comes_as_the_member_stops_is_dropped():
+    on_checked = Mock()
+
+    async def ask_last():
+        to_member = trio.lowlevel.current_trio_token().run_sync_soon
+        try:
+            await trio.sleep_forever()
+        finally:
+            ThreadAllowance(to_member, Mock(), list, on_checked).ask_for_more()
+
+    async def run_member():
+        trio.lowlevel.spawn_system_task(ask_last)
+
+    trio.run(run_member)
+    on_checked.assert_not_called()
+
+
 @pytest.mark.long
 def test_calls_that_wait_for_each_other_all_get_a_thread_after_late_checks(monkeypatch):
     findings = [Finding.STARVING] * 3

@@ -126,10 +126,14 @@ class ThreadAllowance:
         if check is None:
             self._check = check = _Check(self._list_clocks())
             with suppress(LocalProtocolError, RuntimeError):  # the member has stopped
-                self._to_member(lambda: trio.lowlevel.spawn_system_task(self._run, check))
+                self._to_member(lambda: self._spawn(check))
         # A starved member needs many seconds to finish its check.
         elif monotonic() > check.began_at + LATE_SECONDS and check.find() is Finding.STARVING:
             self.threads = THREADS_WHILE_LATE
+
+    def _spawn(self, check: _Check) -> None:
+        with suppress(RuntimeError):  # trio still runs callbacks after its last system task
+            trio.lowlevel.spawn_system_task(self._run, check)
 
     async def _run(self, check: _Check) -> None:
         self._lapsing.cancel()
