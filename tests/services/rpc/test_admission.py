@@ -185,3 +185,30 @@ def test_the_usual_speed_follows_a_handler_that_has_become_slower():
     server.offer("timing out", 20, 3, wait=1.1)
     assert server.outcomes["timing out", "timed out"] > 20
     assert server.refused == 0
+
+
+def test_calls_that_wait_for_long_do_not_keep_a_surge_going():
+    server = in_surge(timeout=2)
+    for _ in range(10):
+        server.ask("long", wait=1000, timeout=2000)
+    server.offer("ending", 5, 6, cost=0.1, timeout=2)
+    server.offer("afterwards", 5, 10, cost=0.1, timeout=2)
+    assert server.outcomes["afterwards", "busy"] == 0
+
+
+def test_a_database_that_stays_slow_does_not_keep_a_surge_going():
+    server = Server(has_crowded_neighbours=True)
+    server.offer("before", 20, 2, wait=0.05, timeout=2)
+    server.offer("hanging", 20, 3, wait=3, timeout=2)
+    server.offer("ending", 20, 12, wait=0.5, timeout=2)
+    server.offer("afterwards", 20, 5, wait=0.5, timeout=2)
+    assert server.surges == 1
+    assert server.outcomes["afterwards", "busy"] == 0
+
+
+def test_a_call_that_was_sent_again_with_little_time_does_not_exempt_the_others():
+    admission = Admission(lambda: True, lambda: None)
+    admission.on_answer(2, 0.1, 0)
+    while admission.state is not AdmissionState.SURGE:
+        admission.on_timeout(50, Stamp(1, 2) if not admission.is_alert else Stamp(1.7, 2), 2)
+    assert not admission.admits(50, Stamp(2, 3))

@@ -21,7 +21,7 @@ is more patient than those that timed out::
     LOSING   as many answers as recent timeouts             CALM
     LOSING   a timeout with the three signs                 SURGE
     SURGE    an answer or a timeout: the limit moves        SURGE
-    SURGE    even a call that began alone has timed out     CALM
+    SURGE    the limit falls below 1: it does not help     CALM
     SURGE    nothing was refused for RELEASE_SECONDS        CALM
 
 This module does no I/O and reads no clock.
@@ -100,9 +100,10 @@ class Admission:
         self._usual_level = 0.0
         """The highest recent level of an answer at the usual speed, or 0 if none is known."""
         self._patience = 0.0
-        """The longest timeout that has run out in this surge."""
+        """The longest timeout that has run out since the handler was calm."""
         self._began_at = -math.inf
         self._refused_at = -math.inf
+        self._admitted_at = -math.inf
 
     def _enter(self, state: AdmissionState) -> None:
         self.state = state
@@ -112,7 +113,8 @@ class Admission:
         """Learn from a call that was answered after running for some seconds."""
         self._losses = max(0.0, self._losses - 1)
         if self.state is AdmissionState.SURGE:
-            self._follow(level, seconds)
+            if now - seconds > self._began_at:  # the earlier calls say nothing about the limit
+                self._follow(level, seconds, now)
             return
         if not self._losses:
             self._enter(AdmissionState.CALM)
@@ -123,21 +125,25 @@ class Admission:
             if seconds <= _TOLERANCE * self._fastest:
                 self._usual_level = max(level, _FADING * self._usual_level)
 
-    def _follow(self, level: int, seconds: float) -> None:
+    def _follow(self, level: int, seconds: float, now: float) -> None:
         """Move the limit towards the level at which half of the answers are quick."""
         self._fastest = min(self._fastest, seconds)
         is_quick = seconds <= self._fastest + _QUICK_SHARE * (self._patience - self._fastest)
         if not is_quick and self._is_crowded():  # otherwise the call has only waited
-            self.limit = max(1.0, self.limit - _STEP)
-        elif level > self.limit / 2:  # a limit that is not used has not been tried
-            self.limit += _STEP
+            if level <= self.limit:
+                self._lower(self.limit - _STEP)
+        elif level > self.limit / 2:
+            self.limit = max(self.limit, level if is_quick else 0) + _STEP
+        elif now > self._refused_at + RELEASE_SECONDS:
+            self._end_surge()
 
     def on_timeout(self, level: int, stamp: Stamp, now: float) -> None:
         """Learn from a call whose caller has given up."""
+        self._patience = max(self._patience, stamp.timeout) if self.is_alert else stamp.timeout
         if self.state is AdmissionState.SURGE:
             self._losses = min(self._losses + 1, LOSSES_MIN)
             if self._losses == LOSSES_MIN and stamp.sent_at > self._began_at:
-                self._lower(level, stamp)
+                self._lower(min(self.limit, _BACK_OFF * level))
             return
         self._enter(AdmissionState.LOSING)
         first_limit = 2 * self._usual_level
@@ -146,16 +152,14 @@ class Admission:
         if self._losses == losses_needed and 0 < first_limit < level and self._is_crowded():
             self._enter(AdmissionState.SURGE)
             self.limit = first_limit
-            self._patience = stamp.timeout
-            self._began_at = self._refused_at = now
+            self._began_at = self._refused_at = self._admitted_at = now
             self._on_surge()
 
-    def _lower(self, level: int, stamp: Stamp) -> None:
-        """Lower the limit, because calls that it has admitted time out too."""
-        self._patience = max(self._patience, stamp.timeout)
-        self.limit = min(self.limit, _BACK_OFF * level)
-        if self.limit < 1:  # the number of calls is not what makes them time out
+    def _lower(self, limit: float) -> None:
+        self.limit = limit
+        if limit < 1:  # the number of calls is not the cause, so the usual level has misled
             self._usual_level = 0.0
+            self._fastest = math.inf
             self._end_surge()
 
     def _end_surge(self) -> None:
@@ -165,10 +169,14 @@ class Admission:
 
     def admits(self, level: int, stamp: Stamp) -> bool:
         """Return whether a call that has just arrived may begin at this level."""
-        if level <= self.limit or stamp.timeout > PATIENCE_TOLERANCE * self._patience:
+        if stamp.timeout > PATIENCE_TOLERANCE * self._patience:
             return True
-        if stamp.sent_at > self._refused_at + RELEASE_SECONDS:
+        now = stamp.sent_at
+        if level > self.limit and now > self._refused_at + RELEASE_SECONDS:
             self._end_surge()
+        # Calls that last long may fill the limit, and only a further one can show if they compute.
+        if level <= self.limit or now > self._admitted_at + 2 * self._patience:
+            self._admitted_at = now
             return True
-        self._refused_at = max(self._refused_at, stamp.sent_at)
+        self._refused_at = max(self._refused_at, now)
         return False
