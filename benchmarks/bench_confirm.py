@@ -1,13 +1,17 @@
 """Measure a write followed by cluster.confirm(), beside Redis's SET and WAIT.
 
-Each member is a process on trio, with the default settings and encryption. One
-of them writes: each of its callers sets a key to 100 bytes, waits for the
-confirmation, and starts again. The writes replace 1,000 keys in turn.
+Each member is a process with the default settings and encryption. One of them
+writes: each of its callers sets a key to 100 bytes, waits for the confirmation,
+and starts again. The writes replace 1,000 keys in turn.
 
 Redis has as many servers as there are members: a primary and its replicas,
-without encryption. Its client is one more process on trio. It uses no library,
-has a connection for each caller, and sends SET and a WAIT for all replicas in
-one packet. Beside expiring keys, SET has the option EX.
+without encryption. Its client is one more process of the same kind: redis-py on
+asyncio and threads, and no library on trio. It has a connection for each caller,
+and sends SET and a WAIT for all replicas in one packet. Beside expiring keys, SET
+has the option EX.
+
+Each kind of program runs with two members. Trio also runs with eight, and with
+stores. With a quorum, three members on asyncio each have an address of their own.
 
 With stores, each member has its own, and each Redis server runs with
 "appendfsync always". Both write to the directory for temporary files. Set
@@ -22,32 +26,51 @@ Columns:
 The contenders take turns, after one round to warm up. Figures are the median
 and range of the rounds, and ratios are taken within each round.
 
-The default run takes about four minutes. This runs one row in a few seconds:
+The default run takes about six minutes. This runs one row in a few seconds:
 
-  bench_confirm.py --members 2 --kinds shared --callers 64 --stores no --rounds 1
+  bench_confirm.py --clusters asyncio --kinds shared --callers 64 --rounds 1
 """
 
 from __future__ import annotations
 
 import argparse
 import itertools
+import json
 import os
 import tempfile
 import time
 from collections import defaultdict
 from contextlib import ExitStack
 from pathlib import Path
+from typing import NamedTuple
 
 from common import harness
-from common.brokers import find_program, start_broker
-from common.contenders import Contender
+from common.brokers import find_missing, start_broker
+from common.contenders import Contender, parse_source
 
 OURS = "trio-gossip"
 KINDS = ("shared", "expiring")
 COLUMNS = ("latency, ms", "CPU, ms", "writes a second")
 
-TARGET = 0.5
-"""Share of Redis's rate that two members without stores should reach with 64 callers."""
+
+class Setup(NamedTuple):
+    """A cluster, and the share of Redis's rate that it should reach with 64 callers."""
+
+    program: str
+    members: int
+    has_stores: bool = False
+    has_quorum: bool = False
+    target: float | None = None
+
+
+CLUSTERS = {
+    "trio": Setup("trio", 2, target=0.5),
+    "asyncio": Setup("asyncio", 2, target=0.33),
+    "threads": Setup("threads", 2),
+    "eight": Setup("trio", 8),
+    "stores": Setup("trio", 2, has_stores=True),
+    "quorum": Setup("asyncio", 3, has_quorum=True),
+}
 
 
 class Writers(Contender):
@@ -67,10 +90,8 @@ class Writers(Contender):
 
 
 class Members(Writers):
-    def __init__(self, stack, count, has_stores):
-        stores = stack.enter_context(tempfile.TemporaryDirectory()) if has_stores else ""
-        os.environ["BENCH_STORES"] = stores  # the workers inherit it
-        super().__init__(stack, "ours", harness.ROOT, [[]] * count)
+    def __init__(self, stack, count, checkout):
+        super().__init__(stack, "ours", checkout, [[]] * count)
 
     def start_profiles(self):
         self._children.request_all(self._workers, "start_profile")
@@ -121,24 +142,31 @@ def report(title, samples, target):
         print(f"  at least {target} of Redis's rate: {verdict}")
 
 
-def run_cluster(count, has_stores, options):
-    """Start ``count`` members and as many Redis servers, and measure their rows."""
+def run_cluster(name, options):
+    """Start a cluster and as many Redis servers, and measure their rows."""
+    setup = CLUSTERS[name]
+    count = setup.members
     with ExitStack() as stack:
-        members = Members(stack, count, has_stores)
+        settings = {
+            "program": setup.program,
+            "stores": setup.has_stores and stack.enter_context(tempfile.TemporaryDirectory()),
+            "quorum": setup.has_quorum and [f"127.0.0.{1 + at}" for at in range(count)],
+        }
+        os.environ["BENCH_SETTINGS"] = json.dumps(settings)  # the workers inherit it
+        members = Members(stack, count, harness.ROOT)
         contenders = {OURS: members}
+        contenders |= {label: Members(stack, count, path) for label, path in options.beside}
         if not options.without_redis:
-            contenders["redis"] = RedisServers(stack, count, has_stores)
+            contenders["redis"] = RedisServers(stack, count, setup.has_stores)
         time.sleep(options.settle)
         if options.profile:
             members.start_profiles()
         for kind, callers in itertools.product(options.kinds, options.callers):
-            title = f"{count} members, {kind} keys, callers: {callers}"
-            if has_stores:
-                title += ", with stores"
-            target = TARGET if (count, callers, has_stores) == (2, 64, False) else None
+            title = f"{name}: {count} members on {setup.program}, {kind} keys, callers: {callers}"
+            target = setup.target if callers == 64 else None
             report(title, measure(contenders, kind, callers, options), target)
         if options.profile:
-            members.save_profiles(options.profile / f"{count}{'-stores' if has_stores else ''}")
+            members.save_profiles(options.profile / name)
 
 
 def parse_options():
@@ -146,15 +174,16 @@ def parse_options():
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     add = parser.add_argument
-    add("--members", nargs="+", type=int, default=[2, 8], help="sizes of the cluster")
+    add("--clusters", nargs="+", choices=CLUSTERS, default=CLUSTERS, help="clusters to run")
     add("--callers", nargs="+", type=int, default=[1, 64], help="numbers of concurrent callers")
     add("--kinds", nargs="+", choices=KINDS, default=KINDS, help="kinds of key")
     add(
-        "--stores",
+        "--beside",
         nargs="+",
-        choices=["no", "yes"],
-        default=["no", "yes"],
-        help="whether members have stores; only the first size runs with them",
+        type=parse_source,
+        default=[],
+        metavar="LABEL=CHECKOUT",
+        help="further source trees to measure",
     )
     add("--rounds", type=int, default=3, help="number of rounds")
     add("--seconds", type=float, default=1, help="duration of a round")
@@ -162,10 +191,10 @@ def parse_options():
     add("--settle", type=float, default=2, help="seconds between the start and the first round")
     add("--without-redis", action="store_true", help="measure only trio-gossip")
     add("--profile", type=Path, metavar="FOLDER", help="save a cProfile file of each member")
-    add("--quick", action="store_true", help="run one tiny round of each row with two members")
+    add("--quick", action="store_true", help="run one tiny round of each row")
     options = parser.parse_args()
     if options.quick:
-        vars(options).update(members=[2], rounds=1, seconds=0.05, pause=0, settle=0)
+        vars(options).update(rounds=1, seconds=0.05, pause=0, settle=0)
     return options
 
 
@@ -173,16 +202,13 @@ def main():
     options = parse_options()
     shown = ("rounds", "seconds", "pause")
     harness.describe_run("Confirmed writes", {name: getattr(options, name) for name in shown})
-    if find_program("redis-server") is None:
-        print("\nredis is left out: redis-server is not installed")
+    if missing := find_missing("redis"):
+        print(f"\nredis is left out: {missing}")
         options.without_redis = True
     with tempfile.TemporaryDirectory() as folder:
         os.environ["XDG_RUNTIME_DIR"] = folder  # killed members leave their control sockets behind
-        if "no" in options.stores:
-            for count in options.members:
-                run_cluster(count, False, options)
-        if "yes" in options.stores:
-            run_cluster(options.members[0], True, options)
+        for name in options.clusters:
+            run_cluster(name, options)
     harness.finish()
 
 

@@ -1,24 +1,32 @@
-"""A worker on trio, which ``bench_confirm.py`` controls with JSON lines."""
+"""A worker on trio, asyncio or threads, which ``bench_confirm.py`` controls with JSON lines."""
 
 from __future__ import annotations
 
+import asyncio
 import cProfile
 import itertools
+import json
 import os
 import statistics
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
 import trio
-from everyday.process import main_on_trio
+from everyday.process import main, main_on_trio
 
 KEYS = 1000
 """Number of keys, which the writes replace in turn."""
 
 TTL = 3600
 TIMEOUT_SECONDS = 30
+
+SETTINGS = json.loads(os.environ["BENCH_SETTINGS"])
+"""The kind of program, the folder of the stores if there are any, and the hosts of a quorum."""
+
+PROGRAM = SETTINGS["program"]
 
 
 class Writer:
@@ -33,17 +41,31 @@ class Writer:
         """Let each caller confirm one write after another, and return the round's figures."""
         durations = []
 
-        async def call(write):
+        def turns():
             while (began := time.perf_counter()) < start + seconds:
                 number = next(self._numbers)
-                await write(f"key/{number % KEYS:04}", b"%0100d" % number)
+                yield f"key/{number % KEYS:04}", b"%0100d" % number
                 durations.append(time.perf_counter() - began)
+
+        async def call(write):
+            for key, value in turns():
+                await write(key, value)
+
+        def call_blocking(write):
+            for key, value in turns():
+                write(key, value)
 
         writes = [await self._open_caller(kind, caller) for caller in range(callers)]
         start = time.perf_counter()
-        async with trio.open_nursery() as nursery:
-            for write in writes:
-                nursery.start_soon(call, write)
+        if PROGRAM == "trio":
+            async with trio.open_nursery() as nursery:
+                for write in writes:
+                    nursery.start_soon(call, write)
+        elif PROGRAM == "asyncio":
+            await asyncio.gather(*map(call, writes))
+        else:
+            with ThreadPoolExecutor(callers) as pool:
+                list(pool.map(call_blocking, writes))
         elapsed = time.perf_counter() - start
         return {
             "writes": len(durations),
@@ -60,21 +82,31 @@ class Writer:
 
 class Ours(Writer):
     async def open(self, name, address):
-        from trio_gossip import open_member
-
-        stores = os.environ["BENCH_STORES"]
-        opening = open_member(
-            name,
-            "127.0.0.1:0",
-            join=[address] if address else [],
-            store=Path(stores, name) if stores else None,
-        )
-        self._cluster = await self._stack.enter_async_context(opening)
+        self._cluster = await self._start(**self._list_arguments(name, address))
         self._maps = {
             "shared": self._cluster.shared,
             "expiring": self._cluster.expiring("bench", ttl=TTL),
         }
         return str(self._cluster.local.address)
+
+    def _list_arguments(self, name, address):
+        stores = SETTINGS["stores"]
+        arguments = {
+            "name": name,
+            "bind": "127.0.0.1:0",
+            "join": [address] if address else [],
+            "store": Path(stores, name) if stores else None,
+        }
+        if hosts := SETTINGS["quorum"]:
+            host = hosts[int(name.rpartition("-")[2])]
+            # The members start one by one, so the first must not wait for its quorum.
+            arguments |= {"bind": f"{host}:0", "quorum": hosts, "start_timeout": 0.1}
+        return arguments
+
+    async def _start(self, **arguments):
+        from trio_gossip import open_member
+
+        return await self._stack.enter_async_context(open_member(**arguments))
 
     async def prepare(self, names, topics):
         for name in names:
@@ -89,8 +121,25 @@ class Ours(Writer):
         await self._cluster.confirm()
 
 
+class OursInThreads(Ours):
+    async def _start(self, **arguments):
+        from trio_gossip import start_member
+
+        starting = partial(start_member, **arguments)
+        return self._stack.enter_context(await trio.to_thread.run_sync(starting))
+
+    async def prepare(self, names, topics):
+        for name in names:
+            await trio.to_thread.run_sync(self._cluster.wait_member, name)
+        await trio.to_thread.run_sync(self._cluster.wait_ready)
+
+    def _write(self, keys, key, value):
+        keys.set(key, value)
+        self._cluster.confirm()
+
+
 class Redis(Writer):
-    """A client without a library, which sends ``SET`` and ``WAIT`` in one packet."""
+    """A client on trio without a library, which sends ``SET`` and ``WAIT`` in one packet."""
 
     async def open(self, name, address):
         host, _, port = address.partition(":")
@@ -126,6 +175,60 @@ class Redis(Writer):
             raise AssertionError(f"Redis has not confirmed the write: {response!r}")
 
 
+class RedisOnAsyncio(Writer):
+    """redis-py, which sends ``SET`` and ``WAIT`` in one pipeline, on a pool of connections."""
+
+    async def open(self, name, address):
+        import redis.asyncio
+
+        self._client = redis.asyncio.from_url(f"redis://{address}")
+
+    async def prepare(self, names, topics):
+        """Do nothing: the replicas start later."""
+
+    async def wait_replicas(self, count):
+        self._replicas = count
+        await self._write(None, "ready", b"true")
+
+    async def _open_caller(self, kind, _):
+        return partial(self._write, TTL if kind == "expiring" else None)
+
+    def _execute(self, ttl, key, value):
+        pipeline = self._client.pipeline(transaction=False)
+        pipeline.set(key, value, ex=ttl).wait(self._replicas, 1000 * TIMEOUT_SECONDS)
+        return pipeline.execute()
+
+    def _check(self, responses):
+        if responses != [True, self._replicas]:
+            raise AssertionError(f"Redis has not confirmed the write: {responses!r}")
+
+    async def _write(self, ttl, key, value):
+        self._check(await self._execute(ttl, key, value))
+
+
+class RedisInThreads(RedisOnAsyncio):
+    async def open(self, name, address):
+        import redis
+
+        self._client = redis.from_url(f"redis://{address}")
+
+    async def wait_replicas(self, count):
+        self._replicas = count
+        self._write(None, "ready", b"true")
+
+    def _write(self, ttl, key, value):
+        self._check(self._execute(ttl, key, value))
+
+
+CONTENDERS = {
+    "trio": {"ours": Ours, "redis": Redis},
+    "asyncio": {"ours": Ours, "redis": RedisOnAsyncio},
+    "threads": {"ours": OursInThreads, "redis": RedisInThreads},
+}
+
 if __name__ == "__main__":
     kind, checkout = sys.argv[1:]
-    main_on_trio({"redis": Redis, "ours": Ours}[kind], checkout)
+    if PROGRAM == "asyncio":
+        asyncio.run(main(CONTENDERS[PROGRAM][kind], checkout))
+    else:
+        main_on_trio(CONTENDERS[PROGRAM][kind], checkout)

@@ -1,4 +1,4 @@
-"""An asyncio worker, which ``bench_expiring.py`` controls with JSON lines."""
+"""An asyncio worker, controlled by ``bench_expiring.py`` or ``bench_writes.py``."""
 
 from __future__ import annotations
 
@@ -83,6 +83,13 @@ class Ours(Requests, everyday_process.Ours):
         await self._flush()
 
 
+class Shared(Ours):
+    async def prepare(self, names, topics):
+        await super().prepare(names, topics)
+        self._map = self._cluster.shared
+        self._flush = self._cluster.confirm
+
+
 class Redis(Requests, everyday_process.Redis):
     async def open(self, name, address):
         await super().open(name, address)
@@ -111,4 +118,5 @@ class Redis(Requests, everyday_process.Redis):
 
 if __name__ == "__main__":
     kind, checkout = sys.argv[1:]
-    asyncio.run(everyday_process.main({"redis": Redis, "ours": Ours}[kind], checkout))
+    contenders = {"redis": Redis, "ours": Ours, "shared": Shared}
+    asyncio.run(everyday_process.main(contenders[kind], checkout))
