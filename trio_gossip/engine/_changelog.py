@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 from collections import OrderedDict
+from collections.abc import Sequence
 from typing import Final, Generic, TypeVar
 
 from trio_gossip._util.lru import LRUDict
@@ -105,6 +106,16 @@ class ChangeLog:
         if len(self._terms) > CHANGES_MAX:
             _, oldest = self._terms.popitem(last=False)
             self._forget(oldest)
+
+    def record_new(self, names: Sequence[str], terms: Sequence[int]) -> None:
+        """Log that distinct records have been created, as :meth:`record` would one by one."""
+        # The last ones evict all others. But the history of a name that is logged already may
+        # survive that, depending on its position.
+        if self._terms.keys().isdisjoint(names):
+            names = names[-CHANGES_MAX:]
+            terms = terms[-CHANGES_MAX:]
+        for name, term in zip(names, terms, strict=True):
+            self.record(name, 0, term)
 
     def _forget(self, terms: tuple[int, ...]) -> None:
         for difference in _differences(terms):
