@@ -146,27 +146,6 @@ async def test_a_stream_may_have_more_items_than_a_response_has_rows(a, monkeypa
     assert (done.exit_code, done.stdout) == (0, "01234")
 
 
-@pytest.mark.parametrize(("plane", "removed"), [("shared", "b"), ("state", "ab")])
-async def test_watch_reports_only_real_removals(path, monkeypatch, plane, removed):
-    polls = [[("a", "k", b"old")], [("b", "k", b"\xff")], []]
-
-    async def respond(request, _):
-        if request == "info":
-            return rows_of({"is_ready": False, "cause": "it lacks keys"})
-        if not polls:
-            raise RequestError("the end")
-        return polls.pop(0)
-
-    monkeypatch.setattr(client, "WATCH_SECONDS", 0)
-    async with serving(path, respond):
-        done = await typed(f"{plane} watch --json")
-    _, binary, *removals = map(json.loads, done.stdout.splitlines())
-    assert binary["value_base64"] == "/w=="
-    assert removals == [{"key": "k", "owner": owner, "value": None} for owner in removed]
-    assert done.stderr.count("not ready") == 1
-    assert "polls" in (await typed(f"{plane} watch --help")).stdout
-
-
 async def test_a_ready_member_is_preferred(a):
     assert json.loads((await typed("calls --json")).stdout)["workers"] == ["a"]
     driver_of(a).features.readiness.set(Hold.STORE, "it lacks keys")

@@ -103,6 +103,14 @@ class StateChanges(BufferedIterator[StateChange]):
         return change
 
 
+class ItemChanges(StateChanges):
+    """The changes that a command shows, for which another writer of the same value is one too."""
+
+    def take_unread(self) -> list[StateChange]:
+        """Remove and return all buffered changes, without waiting."""
+        return [self._pop_buffered() for _ in range(len(self._pending))]
+
+
 class StateChangesRegistry(Feature):
     """The registry of one cluster's open :class:`StateChanges`, held by weak reference."""
 
@@ -119,13 +127,18 @@ class StateChangesRegistry(Feature):
         Raises:
             LocalProtocolError: Too many iterators are open.
         """
+        changes = StateChanges(self, scope, prefix)
+        self.register(changes, records)
+        return changes
+
+    def register(self, changes: StateChanges, records: Iterable[Record]) -> None:
+        """Like :meth:`add`, for an iterator that the caller has created."""
         if len(self._open) >= CHANGES_SUBSCRIPTIONS_MAX:
             raise LocalProtocolError(
                 f"more than {CHANGES_SUBSCRIPTIONS_MAX} iterators over state changes are open"
             )
-        changes = StateChanges(self, scope, prefix)
         for record in records:
-            owner = record.writer if scope is Scope.STATE else ""
+            owner = record.writer if changes.plane is Scope.STATE else ""
             changes.publish(
                 (owner, record.key), StateChange(record.writer, record.key, record.value)
             )
@@ -133,7 +146,6 @@ class StateChangesRegistry(Feature):
             changes.end()
         else:
             self._open[changes] = None
-        return changes
 
     def remove(self, changes: StateChanges) -> None:
         """Unregister an iterator."""
@@ -145,19 +157,32 @@ class StateChangesRegistry(Feature):
         """Pass a change to every iterator whose scope and prefix match, without blocking."""
         if not self._open:
             return
+        audience = StateChanges
         if before is not None and after is not None and before.value == after.value:
-            return  # writing the same value again is no change
+            if before.writer == after.writer:
+                return  # writing the same value again is no change
+            audience = ItemChanges
         shown = after or before
         assert shown is not None, "nothing was shown before and nothing is now"
         _, key = slot
         change = StateChange(shown.writer, key, None if after is None else after.value)
-        self.deliver(scope, slot, change)
+        self.deliver(scope, slot, change, audience)
 
-    def deliver(self, scope: Scope | str, slot: Slot, change: StateChange) -> None:
-        """Queue a change of a scope, or of the expiring map of that name."""
+    def deliver(
+        self,
+        scope: Scope | str,
+        slot: Slot,
+        change: StateChange,
+        audience: type[StateChanges] = StateChanges,
+    ) -> None:
+        """Queue a change of a scope, or of the expiring map of that name.
+
+        Only iterators of the class ``audience`` get it.
+        """
         _, key = slot
         for changes in self._open:
-            if changes.plane == scope and key.startswith(changes.prefix):
+            is_watched = changes.plane == scope and key.startswith(changes.prefix)
+            if is_watched and isinstance(changes, audience):
                 changes.publish(slot, change)
 
     def end(self) -> None:
