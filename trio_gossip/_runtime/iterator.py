@@ -58,6 +58,8 @@ class BufferedIterator(Closing, Generic[Item]):
         self._removed = removed
         self._closed = False
         self._arrived = trio.lowlevel.ParkingLot()
+        self._readers: dict[object, Callable[[], None]] = {}
+        """Each is called once, at the next item or at the end. Any thread may add one."""
         self._own_thread = ThreadGuard()
 
     def close(self) -> None:
@@ -70,6 +72,7 @@ class BufferedIterator(Closing, Generic[Item]):
         """Mark the end of the items. Buffered items can still be read."""
         self._closed = True
         self._arrived.unpark_all()
+        self._wake()
 
     async def __anext__(self) -> Item:
         self._own_thread.check()
@@ -81,8 +84,12 @@ class BufferedIterator(Closing, Generic[Item]):
         return self._pop_buffered()
 
     def _wake(self) -> None:
-        """Wake one reader, because an item was added."""
+        """Wake one task, and all readers in other threads, because an item was added."""
         self._arrived.unpark()
+        if self._readers:
+            # Iterate over a copy, because another thread may add a reader meanwhile.
+            for reader in self._readers.copy():
+                self._readers.pop(reader)()
 
     @abstractmethod
     def _pop_buffered(self) -> Item:

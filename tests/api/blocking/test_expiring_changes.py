@@ -5,7 +5,7 @@ from collections import deque
 import pytest
 
 from trio_gossip import StateChange
-from trio_gossip._api.blocking.expiring import _Changes
+from trio_gossip._api.blocking.reading import WokenReading
 from trio_gossip._runtime.state.watch import StateChangesRegistry
 
 CHANGE = StateChange("a", "k", b"v")
@@ -21,7 +21,7 @@ class Watch:
 
     def __init__(self):
         self.inside = StateChangesRegistry().add("m", "", ())
-        self.reader = _Changes(self, self.inside, self)
+        self.reader = WokenReading(self, self.inside, self)
         self.before_wait = deque()
         self.during_wait = deque()
         self.waits = 0

@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from tests.api.blocking.stand_ins import PATIENCE, IdleMember, run_of_job
-from trio_gossip import BlockingCluster, ClusterStoppedError
+from trio_gossip import BlockingCluster, ClusterStoppedError, Replies
 from trio_gossip._api.blocking import thread as thread_module
 from trio_gossip._api.blocking.backends import ThreadBackend
 from trio_gossip._api.blocking.calls import AskAllBlock
@@ -179,8 +179,12 @@ def test_an_ask_all_that_fails_at_its_start_raises_at_its_block(member):
 
 
 def test_an_ask_all_that_ends_normally_logs_nothing(member, caplog):
+    @asynccontextmanager
+    async def ask_nobody():
+        yield Replies([])
+
     with member.in_thread() as thread:
-        block = AskAllBlock(thread, IdleMember().open(), ThreadBackend(), None, id)
+        block = AskAllBlock(thread, ask_nobody(), ThreadBackend(), None, id)
         with block:
             pass
     assert not caplog.records

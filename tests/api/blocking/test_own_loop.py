@@ -11,11 +11,9 @@ from tests.drivers import driver_of
 from trio_gossip import (
     BlockingCluster,
     QuestionRefusedError,
-    Replies,
     open_member,
     start_member,
 )
-from trio_gossip._api.blocking import own_loop
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
@@ -199,42 +197,6 @@ def test_ask_all_yields_the_other_responses_before_it_raises():
                 assert next(replies) == ("peer", response)
                 with pytest.raises(RuntimeError, match=r"async with cluster\.ask_all\("):
                     next(replies)
-
-    run(test)
-
-
-def test_ask_all_yields_a_response_that_arrives_just_before_a_check(monkeypatch):
-    check, wake = own_loop._awaits_only_loop, Replies._wake
-    is_reading = threading.Event()
-    arrived, checked = [], []
-
-    def check_before_waking(*arguments):
-        """Wake the reading task only after one whole check has seen the response."""
-        is_reading.set()
-        if checked:
-            wake(checked.pop())
-        if arrived:
-            checked.append(arrived.pop())
-        return check(*arguments)
-
-    def postpone_waking(replies):
-        arrived.append(replies)
-
-    monkeypatch.setattr(own_loop, "_awaits_only_loop", check_before_waking)
-    monkeypatch.setattr(Replies, "_wake", postpone_waking)
-
-    async def test(site):
-        @site.peer.answers("late")
-        def late(_):
-            is_reading.wait(30)
-            return b"1"
-
-        @site.web.answers("late")
-        async def own(_):
-            return b"2"
-
-        with site.view.ask_all({}, "late") as replies:
-            assert next(replies) == ("peer", b"1")
 
     run(test)
 

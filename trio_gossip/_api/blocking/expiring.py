@@ -7,47 +7,15 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
-from trio_gossip._api.blocking.bridge import PendingCall
-from trio_gossip._api.blocking.reading import BlockingReading
-from trio_gossip._api.blocking.thread_result import ThreadResult
+from trio_gossip._api.blocking.reading import BlockingReading, WokenReading
 from trio_gossip._api.expiring import ExpiringMap, ExpiringView
 from trio_gossip._api.state import check_text
-from trio_gossip._model.errors import ClusterStoppedError
 from trio_gossip._runtime.state.watch import StateChange
 from trio_gossip._util.exports import named_in_errors
 
 if TYPE_CHECKING:
     from trio_gossip._api.blocking.backends import Backend
     from trio_gossip._api.blocking.thread import ClusterThread
-
-
-class _Changes(BlockingReading[StateChange]):
-    """A reader that waits without a task, and without waking the member's thread."""
-
-    def _start(self) -> PendingCall[None]:
-        thread = self._thread
-        inside = self._inside
-        future: ThreadResult[None] = ThreadResult()
-
-        def deliver() -> None:
-            # The iteration ends only when the watch is closed and its last change has been read.
-            if self._pop_waiting() or not inside._closed:
-                future.set_result(None)
-            else:
-                future.set_exception(StopAsyncIteration())
-
-        def withdraw() -> None:
-            if inside._readers.pop(future, None):  # otherwise `deliver` has completed the future
-                future.set_exception(ClusterStoppedError())
-
-        def cancel() -> None:
-            thread.soon_if_running(withdraw)
-
-        thread.check_running()
-        inside._readers[future] = deliver  # before the check, so that no change is missed
-        if inside._unread or self._fetched or inside._closed:  # there is nothing to wait for
-            thread.soon(inside._wake)
-        return PendingCall(future, cancel)
 
 
 @named_in_errors("ExpiringMap")
@@ -78,4 +46,4 @@ class BlockingExpiring(ExpiringView[BlockingReading[StateChange]]):
 
     def _changes(self, prefix: str) -> BlockingReading[StateChange]:
         inside = self._thread.call(self._inside._changes, prefix)
-        return _Changes(self._thread, inside, self._backend)
+        return WokenReading[StateChange](self._thread, inside, self._backend)

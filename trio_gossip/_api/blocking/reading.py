@@ -11,7 +11,9 @@ from collections import deque
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeVar, cast
 
-from trio_gossip._model.errors import GossipError, LocalProtocolError
+from trio_gossip._api.blocking.bridge import PendingCall
+from trio_gossip._api.blocking.thread_result import ThreadResult
+from trio_gossip._model.errors import ClusterStoppedError, GossipError, LocalProtocolError
 from trio_gossip._model.events import Event
 from trio_gossip._process.program_end import PROGRAM
 from trio_gossip._runtime.iterator import Closing
@@ -21,7 +23,6 @@ from trio_gossip._util.time_slice import TimeSlice
 
 if TYPE_CHECKING:
     from trio_gossip._api.blocking.backends import Backend
-    from trio_gossip._api.blocking.bridge import PendingCall
     from trio_gossip._api.blocking.thread import ClusterThread
     from trio_gossip._model.members import Member
 
@@ -141,6 +142,38 @@ class BlockingReading(IteratorProxy, Generic[Item]):
     __del__ = close  # an abandoned loop must not apply backpressure to senders
 
 
+class WokenReading(BlockingReading[Item]):
+    """A reader that waits without a task, and without waking the member's thread.
+
+    Whoever owns the iterator must end it when the member stops, because no task is cancelled then.
+    """
+
+    def _start(self) -> PendingCall[None]:
+        thread = self._thread
+        inside = self._inside
+        future: ThreadResult[None] = ThreadResult()
+
+        def deliver() -> None:
+            # The iteration ends only when the iterator is closed and its last item has been read.
+            if self._pop_waiting() or not inside._closed:
+                future.set_result(None)
+            else:
+                future.set_exception(StopAsyncIteration())
+
+        def withdraw() -> None:
+            if inside._readers.pop(future, None):  # otherwise `deliver` has completed the future
+                future.set_exception(ClusterStoppedError())
+
+        def cancel() -> None:
+            thread.soon_if_running(withdraw)
+
+        thread.check_running()
+        inside._readers[future] = deliver  # before the check, so that no item is missed
+        if inside._unread or self._fetched or inside._closed:  # there is nothing to wait for
+            thread.soon(inside._wake)
+        return PendingCall(future, cancel, future.discard_error)
+
+
 @named_in_errors("Subscription")
 class BlockingEvents(BlockingReading[Event]):
     """The proxy of a :class:`Subscription`."""
@@ -172,8 +205,33 @@ class BlockingEvents(BlockingReading[Event]):
 
 
 @named_in_errors("Replies")
-class BlockingReplies(BlockingReading[tuple[str, bytes]]):
-    """The proxy of :class:`Replies`, which yields member names and responses."""
+class BlockingReplies(WokenReading[tuple[str, bytes]]):
+    """The proxy of :class:`Replies`, which yields member names and responses.
+
+    It takes them straight from the member's queue, so that reading never wakes the member's thread.
+    """
+
+    def __init__(self, thread: ClusterThread, inside: Any, backend: Backend) -> None:
+        super().__init__(thread, inside, backend)
+        self._fetched = inside._answers
+
+    def _pop_waiting(self) -> bool:
+        """Return whether there is a response to read. None has to be handed over."""
+        return bool(self._fetched)
+
+    def _start(self) -> PendingCall[None]:
+        if self._inside._closed:  # the caller looks once more for the last responses
+            raise StopAsyncIteration
+        return super()._start()
+
+    def close(self) -> None:
+        """Stop iterating, and drop the unread responses."""
+        if self._inside._closed:  # the member's thread has nothing to end
+            self._fetched.clear()
+        else:
+            super().close()
+
+    __del__ = close
 
     @property
     def missing(self) -> dict[str, GossipError | None]:

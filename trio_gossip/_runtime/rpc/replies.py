@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING
 
+import trio
+
 from trio_gossip._model.errors import GossipError, PeerUnreachableError
 from trio_gossip._runtime.iterator import BufferedIterator
 from trio_gossip._util.exports import exported_from
@@ -29,9 +31,10 @@ class Replies(BufferedIterator[tuple[str, bytes]]):
             text = f"{suspect}: the call never began, because the member is suspect"
             self.missing[suspect] = PeerUnreachableError(text, may_have_begun=False)
         self._answers: deque[tuple[str, bytes]] = deque()
+        self._complete = trio.Event()
+        """Set when no call is outstanding. Closing the iterator does not end the calls."""
         super().__init__(self._answers, lambda _: None)
-        if not self._waiting:
-            self.end()
+        self._end_if_complete()
 
     async def wait_for(
         self,
@@ -51,7 +54,11 @@ class Replies(BufferedIterator[tuple[str, bytes]]):
             self._answers.append((member, answer))
             self._wake()
         self._waiting -= 1
+        self._end_if_complete()
+
+    def _end_if_complete(self) -> None:
         if not self._waiting:
+            self._complete.set()
             self.end()
 
     def _pop_buffered(self) -> tuple[str, bytes]:

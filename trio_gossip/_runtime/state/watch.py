@@ -17,7 +17,7 @@ from trio_gossip._util.json_values import decode_value, load_json
 from trio_gossip.services._state.records import Scope
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Iterable
 
     from trio_gossip.services._state.records import Record, Slot
 
@@ -71,8 +71,6 @@ class StateChanges(BufferedIterator[StateChange]):
         self._pending: OrderedDict[Slot, StateChange] = OrderedDict()
         self._seen: dict[Slot, None] = {}
         """The keys that exist as far as the reader knows."""
-        self._readers: dict[object, Callable[[], None]] = {}
-        """Each is called once, at the next change or at the end. Any thread may add one."""
         super().__init__(self._pending, registry.remove)
 
     def publish(self, slot: Slot, change: StateChange) -> None:
@@ -82,17 +80,6 @@ class StateChanges(BufferedIterator[StateChange]):
             return
         self._pending[slot] = change
         self._wake()
-
-    def end(self) -> None:
-        """Mark the end of the changes. Buffered ones can still be read."""
-        super().end()
-        self._wake()
-
-    def _wake(self) -> None:
-        super()._wake()
-        # Iterate over a copy, because another thread may add a reader meanwhile.
-        for reader in self._readers.copy():
-            self._readers.pop(reader)()
 
     def _pop_buffered(self) -> StateChange:
         slot, change = self._pending.popitem(last=False)
