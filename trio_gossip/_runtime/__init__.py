@@ -32,7 +32,7 @@ Shutdown
     * ``stop_timer.py``: the time limit for calls that wait for a stopped member.
 Features for programs
     * ``subscription.py``: subscriptions to events.
-    * ``messages/``: reliable messages, and those that other threads post.
+    * ``messages/``: reliable messages, and the messages and writes that other threads post.
     * ``unread.py``: messages that arrive while there is no subscription.
     * ``rpc/``: calls, their handlers and their routing.
     * ``topics/``: pub/sub.

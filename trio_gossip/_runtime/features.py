@@ -114,6 +114,7 @@ class Features:
 
         self.state_changes = StateChangesRegistry()
         self.state = self._create_state(wall, NO_FILE if store is None else store.shared)
+        self.posted = PostedMessages(host, self.draining, self.state, wall.read)
         self._state_hold = StateHold(host, self.state, self.readiness)
         self.name_hold = NameHold(host, self.readiness, self.missed_writes)
         self.jobs = Runners(
@@ -164,7 +165,6 @@ class Features:
         unread = UnreadMessages(host, startup=self.rpc_server)
         self.subscriptions = Subscriptions(host, unread, patience=config.stream_timeout / 2)
         self.sender = MessageSender(host)
-        self.posted = PostedMessages(host, self.draining)
         self._receiver = MessageReceiver(host, self.subscriptions)
         self.streams = StreamTasks(host, self.subscriptions, self._serve, self._dialled)
         self.quorum = Quorum(host, self.readiness, self._catch_up) if config.quorum else None

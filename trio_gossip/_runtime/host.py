@@ -48,6 +48,10 @@ class DriverHost(Protocol):
         """Run one turn of the engine and perform its outputs."""
         ...
 
+    def make_posted_writes(self) -> None:
+        """Make the writes of state that other threads have posted. Each turn begins with this."""
+        ...
+
     def submit(self, call: Callable[..., list[Output]], *args: Any) -> None:
         """Start an engine command, and ignore its result."""
         ...

@@ -44,6 +44,10 @@ class Leaver:
         await wait_all_tasks_blocked()
 
 
+def posted_by(leaver):
+    return PostedMessages(leaver, leaver, state=None, wall=None)  # no write is posted
+
+
 async def flushing(nursery, *payloads):
     """Return a member whose flush waits for broadcasts with these payloads."""
     leaver = Leaver()
@@ -99,7 +103,7 @@ async def test_a_posted_message_that_a_drain_overtakes_is_sent_once_and_without_
 ):
     leaver = Leaver()
     scheduled = []
-    assert PostedMessages(leaver, leaver).send(scheduled.append, "a", b"x")
+    assert posted_by(leaver).send(scheduled.append, "a", b"x")
     [set_closed] = leaver.listeners
     set_closed(True)
     assert leaver.bench.messages(UserMessage)
@@ -111,7 +115,7 @@ async def test_a_posted_message_that_a_drain_overtakes_is_sent_once_and_without_
 
 async def test_messages_are_posted_again_after_an_abandoned_leave(autojump_clock):
     leaver = Leaver()
-    posted = PostedMessages(leaver, leaver)
+    posted = posted_by(leaver)
     [set_closed] = leaver.listeners
     for is_closed in (True, False):
         set_closed(is_closed)

@@ -1,1 +1,1 @@
-"""Application messages: reliable delivery, and messages posted from other threads."""
+"""Application messages: reliable delivery, and what other threads post."""
