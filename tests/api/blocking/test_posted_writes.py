@@ -9,7 +9,14 @@ import pytest
 from tests.api.blocking.test_posting import HERE, SOON, held, pair
 from tests.drivers import driver_of
 from tests.testing.kit.on_asyncio import on_asyncio
-from trio_gossip import LocalProtocolError, PeerUnreachableError, SharedValue, start_member
+from trio_gossip import (
+    LocalProtocolError,
+    PeerUnreachableError,
+    SharedValue,
+    UnconfirmedError,
+    start_member,
+)
+from trio_gossip._runtime import confirm
 from trio_gossip._runtime.messages.posting import POSTED_WRITES_MAX
 
 COUNT = SharedValue("count", int)
@@ -107,6 +114,63 @@ async def test_a_fast_writer_waits_and_keeps_its_order(network):
         assert queued(a) == 0
         await network.run_for(1)
         assert a.shared.get(COUNT) == -1
+
+
+# -- calls of confirm that share a task ---------------------------------------------------
+
+
+async def confirming(member, *timeouts):
+    """Start one call for each timeout, in one pass of the loop."""
+    tasks = [asyncio.create_task(member.confirm(timeout)) for timeout in timeouts]
+    await asyncio.sleep(0.01)
+    return tasks
+
+
+@on_asyncio
+async def test_each_of_many_callers_has_its_own_write_confirmed(network):
+    async def write(name):
+        for number in range(3):
+            a.shared.set_json(name, number)
+            await a.confirm()
+            assert b.shared.get_json(name) == number
+
+    async with network.clusters("a", "b") as (a, b):
+        await asyncio.gather(*map(write, "wxyz"))
+        assert driver_of(a).features.confirmer._calls == 0
+
+
+@on_asyncio
+async def test_callers_that_confirm_together_keep_their_timeouts_and_cancellations(network):
+    async with network.clusters("a", "b") as (a, _):
+        network.pause("b")
+        a.shared.set("key", b"v")
+        cancelled, patient, hasty, also_hasty, alone = await confirming(a, 9, 9, 1, 1, 8)
+        cancelled.cancel()
+        alone.cancel()
+        await network.run_for(1.5)
+        assert cancelled.cancelled()
+        assert alone.cancelled()
+        assert type(hasty.exception()) is type(also_hasty.exception()) is UnconfirmedError
+        assert str(hasty.exception()) == str(also_hasty.exception())
+        assert hasty.exception() is not also_hasty.exception()
+        assert not patient.done()
+        network.resume("b")
+        await patient
+        assert driver_of(a).features.confirmer._calls == 0
+
+
+def test_callers_that_confirm_together_count_towards_the_limit(monkeypatch, gossip_seed):
+    monkeypatch.setattr(confirm, "CALLS_MAX", 3)
+
+    @on_asyncio
+    async def play(network):
+        async with network.clusters("a", "b") as (a, _):
+            a.shared.set("key", b"v")
+            tasks = await confirming(a, *[None] * 4)
+            results = await asyncio.gather(*tasks, return_exceptions=True)
+            assert results.count(None) == 3
+
+    play(gossip_seed)
 
 
 # -- with the member's own thread ---------------------------------------------------------
