@@ -10,6 +10,9 @@ An ordinary call needs no trio task on either side: see ``direct_calls.py`` for 
 trio's loop per frame. Code that these callbacks reach may therefore run outside of any task.
 ``tests/process/test_poller.py`` fails if a release of trio removes what the poller reads.
 
+Most writes of state are only queued; see ``_runtime/messages/posting.py``. ``confirms.py`` lets the
+calls that confirm them share a task.
+
 ``work_queue.py`` hands the calls of a plain handler to worker threads, and ``thread_allowance.py``
 keeps those from starving the member's thread.
 
