@@ -21,7 +21,7 @@ is more patient than those that timed out::
     LOSING   as many answers as recent timeouts             CALM
     LOSING   a timeout with the three signs                 SURGE
     SURGE    an answer or a timeout: the limit moves        SURGE
-    SURGE    the limit falls below 1: it does not help     CALM
+    SURGE    the limit falls below 1: it does not help      CALM
     SURGE    nothing was refused for RELEASE_SECONDS        CALM
 
 This module does no I/O and reads no clock.
