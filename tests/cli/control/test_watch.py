@@ -156,7 +156,7 @@ async def test_only_real_removals_are_printed_until_the_wait_ends(
 
     async def respond(request, _):
         if request == "info":
-            return rows_of({"is_ready": False, "cause": "it lacks keys"})
+            return rows_of({"is_ready": True})
         if not connections:
             raise RequestError("the end")
         return connections.pop(0)
@@ -167,8 +167,33 @@ async def test_only_real_removals_are_printed_until_the_wait_ends(
     _, binary, *removals = map(json.loads, done.stdout.splitlines())
     assert binary["value_base64"] == "/w=="
     assert removals == [{"key": "k", "owner": owner, "value": None} for owner in removed]
-    assert done.stderr.count("not ready") == 1
     assert (done.exit_code, "the end" in done.stderr) == (1, True)
+
+
+@pytest.mark.parametrize(
+    "info",
+    [
+        {"is_ready": False, "cause": "the reason"},
+        {"is_ready": True, "trouble": {"kind": "alone", "text": "the reason"}},
+    ],
+)
+async def test_the_command_fails_if_a_restarted_member_does_not_get_its_keys(
+    path, monkeypatch, info
+):
+    connections = [[("b", "k", b"1"), ()], [()]]
+
+    async def respond(request, _):
+        if request == "info":
+            return rows_of(info)
+        if not connections:
+            raise RequestError("the end")
+        return connections.pop(0)
+
+    monkeypatch.setattr(watching, "RESTART_SECONDS", 0)
+    async with serving(path, respond):
+        done = await command("state", "watch", "--control", path)
+    assert (done.exit_code, done.stdout) == (1, "b k = 1\n")
+    assert "the reason" in done.stderr.splitlines()[-1]
 
 
 async def test_keys_that_a_restarted_member_has_yet_to_fetch_are_not_printed_as_removed(path):
@@ -187,7 +212,6 @@ async def test_keys_that_a_restarted_member_has_yet_to_fetch_are_not_printed_as_
 
     async with serving(path, respond):
         items = watching.follow_items(str(path), "state", "", as_json=False)
-        await send_request(path, "info")
         values = [(await trio.to_thread.run_sync(next, items))["value"] for _ in range(2)]
         items.close()
     assert values == [b"1", b"2"]

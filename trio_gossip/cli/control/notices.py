@@ -14,8 +14,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 
-def unready_cause(control: str) -> str | None:
-    """Return the cause if a member says that it is not ready.
+def warn_if_unready(control: str, as_json: bool) -> None:
+    """Warn if a member says that it is not ready.
 
     Raises:
         BadInputError: No member responded.
@@ -24,19 +24,10 @@ def unready_cause(control: str) -> str | None:
         # Wait as long as for the result, since a member that loads its state may well be slow.
         info = tree_from(iter_rows(control, "info"))
     except (click.ClickException, ControlWireError):
-        return None  # left to the command's own request
-    return str(info.get("cause")) if info.get("is_ready") is False else None
-
-
-def warn_if_unready(control: str, as_json: bool) -> None:
-    """Warn if a member says that it is not ready.
-
-    Raises:
-        BadInputError: No member responded.
-    """
-    if (cause := unready_cause(control)) is not None:
+        return  # left to the command's own request
+    if info.get("is_ready") is False:
         warn(
-            f"the member is not ready ({cause}), so the result may be incomplete or"
+            f"the member is not ready ({info.get('cause')}), so the result may be incomplete or"
             " stale; try again when it is ready, or choose another with --control",
             as_json,
         )

@@ -14,10 +14,9 @@ from typing import Final, NamedTuple
 
 import click
 
-from trio_gossip._control.wire import Tree
+from trio_gossip._control.wire import Tree, tree_from
 from trio_gossip._util.text import BadInputError
-from trio_gossip.cli.control.client import WATCH_SECONDS, item_records, iter_rows
-from trio_gossip.cli.control.notices import unready_cause, warn_if_unready
+from trio_gossip.cli.control.client import WATCH_SECONDS, item_records, iter_rows, part_of
 from trio_gossip.cli.control.output import warn
 
 RESTART_SECONDS: Final = 30.0
@@ -31,6 +30,7 @@ class _Feed(NamedTuple):
 
     items: list[Tree]
     changes: Iterable[Tree]
+    is_poll: bool = False
 
 
 class _Shown:
@@ -81,7 +81,7 @@ def follow_items(control: str, plane: str, prefix: str, *, as_json: bool) -> Ite
         # The member has stopped, or has closed the connection because the output was not read.
         with suppress(BadInputError):
             yield from shown.apply(feed.changes)
-        feed = _reconnect(control, plane, prefix, as_json=as_json)
+        feed = _reconnect(control, plane, prefix, is_poll=feed.is_poll, as_json=as_json)
 
 
 def _connect(control: str, plane: str, prefix: str) -> _Feed:
@@ -91,26 +91,35 @@ def _connect(control: str, plane: str, prefix: str) -> _Feed:
         items = list(item_records(takewhile(bool, rows)))  # an empty row ends them
     except click.ClickException:
         # A member streams to a limited number of commands, so the others poll.
-        return _Feed(list(item_records(iter_rows(control, plane, "list", prefix))), ())
+        items = list(item_records(iter_rows(control, plane, "list", prefix)))
+        return _Feed(items, (), is_poll=True)
     return _Feed(items, item_records(filter(None, rows), has_removals=True))
 
 
-def _reconnect(control: str, plane: str, prefix: str, *, as_json: bool) -> _Feed:
+def _reconnect(control: str, plane: str, prefix: str, *, is_poll: bool, as_json: bool) -> _Feed:
     """Connect after a pause, and keep trying while the member restarts and fetches its keys."""
     until = time.monotonic() + RESTART_SECONDS
-    was_away = False
+    has_failed = False
     while True:
         time.sleep(WATCH_SECONDS)
         is_last_try = time.monotonic() >= until
         try:
-            if was_away and is_last_try:
-                warn_if_unready(control, as_json)
-            elif was_away and unready_cause(control) is not None:
-                continue  # the keys that it has yet to fetch would be printed as removed
+            if has_failed or not is_poll:
+                _check_has_keys(control)
             return _connect(control, plane, prefix)
         except (BadInputError, click.ClickException) as error:
             if is_last_try:
                 raise
-            if not was_away:
+            if not has_failed:
                 warn(f"trying again for {RESTART_SECONDS:g} seconds: {error}", as_json)
-            was_away = True
+            has_failed = True
+
+
+def _check_has_keys(control: str) -> None:
+    """Raise ClickException if the member may lack keys, which would be printed as removed."""
+    info = tree_from(iter_rows(control, "info"))
+    if info.get("is_ready") is False:
+        raise click.ClickException(f"the member is not ready: {info.get('cause')}")
+    trouble = part_of(info, "trouble")
+    if trouble.get("kind") == "alone":  # it is ready, although its silent seeds may have keys
+        raise click.ClickException(f"the member may lack keys: {trouble.get('text')}")
