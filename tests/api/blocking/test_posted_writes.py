@@ -18,6 +18,7 @@ from trio_gossip import (
 )
 from trio_gossip._runtime import confirm
 from trio_gossip._runtime.messages.posting import POSTED_WRITES_MAX
+from trio_gossip.services._state.store import Store
 
 COUNT = SharedValue("count", int)
 
@@ -237,3 +238,15 @@ def test_the_end_of_a_block_reports_a_queued_write_that_reached_nobody():
         a.shared.set("key", b"v")
     with pytest.raises(PeerUnreachableError, match="are lost"):
         a.close()
+
+
+@pytest.mark.sockets
+@pytest.mark.long
+def test_a_signal_handler_that_interrupts_a_write_can_close_the_member(monkeypatch):
+    def interrupted(*_):
+        a.close()
+        return True
+
+    monkeypatch.setattr(Store, "has_ample_room", interrupted)
+    with start_member("a", HERE) as a, pytest.raises(LocalProtocolError, match="has stopped"):
+        a.shared.set("key", b"v")

@@ -42,9 +42,11 @@ def during_check(monkeypatch):
 async def test_a_posted_write_loses_to_a_later_write_that_arrives_first(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         gossip_network.set_clock("b", 0.01)  # so that its write is later, in the same instant
-        assert post(a.shared, "key", b"earlier")
+        callbacks = []
+        assert a.shared._post(callbacks.append, "key", b"earlier")
         b.shared.set("key", b"later")
         await b.confirm()
+        callbacks.pop()()
         await a.confirm()
         assert a.shared.get("key") == b.shared.get("key") == b"later"
 
@@ -79,7 +81,7 @@ async def test_a_once_only_job_succeeds_only_after_its_posted_writes(gossip_netw
         assert b.shared.get("result") == b"v"
 
 
-async def test_a_job_hands_its_last_posted_write_to_the_next_runner(gossip_network):
+async def test_a_job_hands_its_last_posted_write_to_the_next_runner(gossip_network, monkeypatch):
     seen = []
 
     async def job(member):
@@ -87,6 +89,8 @@ async def test_a_job_hands_its_last_posted_write_to_the_next_runner(gossip_netwo
         try:
             await trio.sleep_forever()
         finally:
+            # Gossip is held back, so that only the handover can bring the write in time.
+            monkeypatch.setattr(driver_of(member).features.state, "_gossip", lambda *_: None)
             assert post(member.shared, "last")
 
     async def offer(member, scope):
