@@ -4,10 +4,12 @@ import operator
 
 import pytest
 
+from tests.runtime.raw_streams import frames_in
 from tests.services.rpc.ends import Client
 from tests.sizes import around, patterned
 from trio_gossip import LocalProtocolError
 from trio_gossip._model.failures import Outcome
+from trio_gossip.codec.messages import Piece
 from trio_gossip.services._rpc.channel import CHUNK_BYTES, LONG_CHUNK_BYTES, STREAM_BIT
 from trio_gossip.services._rpc.items import _LENGTH, Inlet
 from trio_gossip.services._rpc.responder import Responder
@@ -95,3 +97,24 @@ def test_an_item_one_byte_over_the_limit_is_refused():
     _, server, _ = open_stream()
     with pytest.raises(ValueError, match="over the limit"):
         server.call.outlet.put(bytes(PAYLOAD_MAX + 1), operator.call)
+
+
+@pytest.mark.parametrize(
+    ("sizes", "batches"),
+    [
+        ([30_000] * 10, [[30_000] * 8, [30_000] * 2]),
+        ([30_000, LONG_CHUNK_BYTES - 30_000], [[30_000, LONG_CHUNK_BYTES - 30_000]]),
+        ([30_001, LONG_CHUNK_BYTES - 30_000], [[30_001], [LONG_CHUNK_BYTES - 30_000]]),
+        ([LONG_CHUNK_BYTES + 1, 30_000], [[LONG_CHUNK_BYTES], [30_000, 1]]),
+        ([30_000, LONG_CHUNK_BYTES, 30_000], [[30_000], [LONG_CHUNK_BYTES], [30_000]]),
+    ],
+)
+def test_chunks_share_a_batch_in_their_turn_up_to_the_size_of_the_longest_chunk(sizes, batches):
+    client = Client(PAYLOAD_MAX).accept()
+    for index, size in enumerate(sizes):
+        client.ask(NUMBER * (index + 1), bytes(size))
+    chunk_sizes = []
+    while client.has_data:
+        frames = frames_in(client.data_to_send())
+        chunk_sizes.append([len(frame.data) for frame in frames if isinstance(frame, Piece)])
+    assert chunk_sizes == batches
