@@ -116,6 +116,24 @@ def test_a_burst_gives_a_slow_reader_its_time_for_each_part(seconds, ends):
     assert reasons == (["the peer stopped reading"] if ends else [])
 
 
+async def test_the_rest_of_a_long_frame_is_read_without_joining_its_records():
+    sizes = []
+
+    class Measuring(Records):
+        """A channel that is within a long frame, and drops its bytes."""
+
+        def receive_data(self, data):
+            sizes.append(len(data))
+            self.missing = BURST_BYTES
+
+    async with connected(buffer_bytes=1_000_000) as (ours, theirs, nursery):
+        assert ours.send_burst_nowait(DATA[: 3 * WRITE_BYTES]) is None
+        nursery.start_soon(Pump(Measuring()).run, theirs, b"", PATIENCE)
+        await wait_all_tasks_blocked()
+    assert sum(sizes) == 3 * WRITE_BYTES
+    assert max(sizes) == WRITE_BYTES
+
+
 async def test_what_a_burst_has_left_is_not_sent_once_the_key_is_revoked():
     ring = Keyring([K1])
     async with connected(ring) as (ours, *_):

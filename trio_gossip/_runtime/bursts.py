@@ -3,6 +3,10 @@
 Each write to a socket wakes the peer, and each wake-up costs it a pass of its loop. So a long batch
 should be one write, and a long frame one read. ``send_nowait`` cannot offer that: whatever it has
 encrypted and not sent must go in one ``send_all``, under one deadline, however slow the link is.
+
+The records of a read are not joined. With that copy, a read would need three buffers of a burst's
+size at once. glibc gives so much free memory back to the system, and the next read would pay a page
+fault for every 4 KiB of it.
 """
 
 from __future__ import annotations
@@ -32,6 +36,10 @@ class BurstStream(Protocol):
 
     async def send_unsent(self, max_bytes: int) -> None:
         """Send the first of the unsent bytes."""
+
+    def receive_burst_nowait(self, max_bytes: int) -> list[bytes | memoryview] | None:
+        """Do what :func:`trio_gossip.transport.receive_nowait` does, with one part a record."""
+        ...
 
     def receive_buffered(self, max_bytes: int) -> bytes | memoryview:
         """Return data that an earlier read has left in the stream, which may be none."""

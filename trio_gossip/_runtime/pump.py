@@ -342,6 +342,17 @@ class Pump:
         if channel.unsent_frames > self._unsent_max:
             return False
         try:
+            if self._bursts is not None:
+                parts = self._bursts.receive_burst_nowait(size)
+                if parts is None:
+                    return False
+                self.reads += 1
+                for part in parts:
+                    if len(part) > self._read_bytes:
+                        self._feed_in_parts(memoryview(part))
+                    elif part:
+                        channel.receive_data(part)
+                return True
             data = self._receive(size)
             if data is None:
                 return False
