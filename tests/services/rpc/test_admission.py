@@ -209,6 +209,14 @@ def test_a_database_that_stays_slow_does_not_keep_a_surge_going():
 def test_a_call_that_was_sent_again_with_little_time_does_not_exempt_the_others():
     admission = Admission(lambda: True, lambda: None)
     admission.on_answer(2, 0.1, 0)
-    while admission.state is not AdmissionState.SURGE:
-        admission.on_timeout(50, Stamp(1, 2) if not admission.is_alert else Stamp(1.7, 2), 2)
+    for sent_at in [1] * 7 + [1.7]:
+        admission.on_timeout(50, Stamp(sent_at, 2), 2)
     assert not admission.admits(50, Stamp(2, 3))
+
+
+def test_a_patient_call_that_times_out_does_not_spoil_a_surge():
+    server = in_surge(timeout=2)
+    server.ask("patient", wait=6, timeout=5)
+    server.offer("steady", 50, 15, cost=0.1, timeout=2)
+    assert server.outcomes["steady", "timed out"] == 0
+    assert server.admission.limit < 8

@@ -65,7 +65,7 @@ class WorkQueue:
         self._wake_threads()
 
     def _list_clocks(self) -> list[int | None]:
-        return list(self._running.copy().values())  # other threads change the original
+        return list(self._running.values())
 
     def _wake_threads(self, wanted: int = 1) -> None:
         """Have some threads on their way, if calls are waiting for them.

@@ -31,6 +31,7 @@ from __future__ import annotations
 
 import enum
 import math
+from collections import deque
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip.services._rpc.lateness import PATIENCE_TOLERANCE
@@ -99,8 +100,9 @@ class Admission:
         self._fastest_at = -math.inf
         self._usual_level = 0.0
         """The highest recent level of an answer at the usual speed, or 0 if none is known."""
+        self._timeouts: deque[float] = deque(maxlen=15)
         self._patience = 0.0
-        """The longest timeout that has run out since the handler was calm."""
+        """The median of the latest timeouts that have run out, which no odd call can distort."""
         self._began_at = -math.inf
         self._refused_at = -math.inf
         self._admitted_at = -math.inf
@@ -139,7 +141,8 @@ class Admission:
 
     def on_timeout(self, level: int, stamp: Stamp, now: float) -> None:
         """Learn from a call whose caller has given up."""
-        self._patience = max(self._patience, stamp.timeout) if self.is_alert else stamp.timeout
+        self._timeouts.append(stamp.timeout)
+        self._patience = sorted(self._timeouts)[len(self._timeouts) // 2]
         if self.state is AdmissionState.SURGE:
             self._losses = min(self._losses + 1, LOSSES_MIN)
             if self._losses == LOSSES_MIN and stamp.sent_at > self._began_at:
