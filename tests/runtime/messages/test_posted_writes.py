@@ -168,3 +168,15 @@ async def test_turns_do_not_let_a_writer_post_more_in_one_pass_of_the_loop(gossi
         for callback in callbacks:
             callback()
         assert post(a.shared, "key")
+
+
+async def test_an_interrupted_write_does_not_replace_a_later_one(gossip_network):
+    def interrupt(_callback):
+        raise KeyboardInterrupt
+
+    async with gossip_network.cluster("a") as a:
+        with pytest.raises(KeyboardInterrupt):
+            a.shared._post(interrupt, "status", b"running")
+        assert a.shared._post(lambda callback: callback(), "status", b"stopped")
+        await gossip_network.run_for(1)
+        assert a.shared.get("status") == b"stopped"
