@@ -88,7 +88,7 @@ class BufferedIterator(Closing, Generic[Item]):
         self._arrived.unpark()
         if self._readers:
             # Iterate over a copy, because another thread may add a reader meanwhile.
-            for reader in self._readers.copy():
+            for reader in list(self._readers):
                 self._readers.pop(reader)()
 
     @abstractmethod

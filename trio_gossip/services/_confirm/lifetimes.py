@@ -81,4 +81,4 @@ class Lifetimes:
         has_lasting_writes = has_state_writes or self._last_lasting > self.settled
         shortest = self._long_lived if has_lasting_writes else self._short_lived
         # Copied, because another thread may write meanwhile.
-        return [each for each in shortest.copy().values() if each.number > self.settled]
+        return [each for each in list(shortest.values()) if each.number > self.settled]
