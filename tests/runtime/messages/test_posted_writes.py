@@ -108,6 +108,28 @@ async def test_a_job_hands_its_last_posted_write_to_the_next_runner(gossip_netwo
     assert seen == [None, b"v"]
 
 
+async def test_a_job_that_moves_to_its_owner_brings_its_last_posted_write(
+    gossip_network, monkeypatch
+):
+    seen = []
+
+    async def job(member):
+        seen.append(member.shared.get("last"))
+        try:
+            await trio.sleep_forever()
+        finally:
+            monkeypatch.setattr(driver_of(member).features.state, "_gossip", lambda *_: None)
+            assert post(member.shared, "last")
+
+    async with gossip_network.clusters("a", "b") as (a, b), trio.open_nursery() as nursery:
+        is_a_owner = a.owners("job")[0].name == "a"
+        for member in (b, a) if is_a_owner else (a, b):
+            nursery.start_soon(member.run_while_owner, "job", partial(job, member))
+            await gossip_network.run_for(30.123)
+        nursery.cancel_scope.cancel()
+    assert seen == [None, b"v"]
+
+
 async def test_a_leave_delivers_the_posted_writes_and_refuses_further_ones(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         assert post(a.shared, "before")
