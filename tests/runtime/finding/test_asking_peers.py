@@ -2,12 +2,13 @@
 
 from functools import partial
 
+import trio
+
 from tests.drivers import driver_of
 from tests.runtime.scripted_calls import serve_calls
 from tests.runtime.scripted_cluster import ScriptedCluster
 from trio_gossip._runtime.finding.finder import Finder
-from trio_gossip._runtime.finding.refusals import ESTABLISHED
-from trio_gossip.services._finding.canvass import PEERS_ASKED
+from trio_gossip.services._finding.canvass import ESTABLISHED, PEERS_ASKED
 
 
 async def test_peers_that_say_no_do_not_make_a_member_ask_the_whole_cluster(
@@ -31,3 +32,14 @@ async def test_a_member_abstains_only_if_the_question_names_a_seed(gossip_networ
         client = driver_of(a).features.rpc_client
         assert await client.ask(b.local, ESTABLISHED, b"pods") == b"abstain"
         assert await client.ask(b.local, ESTABLISHED, b"") == b"yes"
+
+
+async def test_a_question_that_is_open_at_a_stop_is_no_unfinished_work(gossip_network, caplog):
+    async with gossip_network.clusters("a", "b") as (a, b), trio.open_nursery() as nursery:
+        driver_of(b).features.rpc_server.by_name[ESTABLISHED].call = lambda _: trio.sleep_forever()
+        nursery.start_soon(driver_of(a).features.rpc_client.ask, b.local, ESTABLISHED, b"")
+        await trio.sleep(0.1)
+        with trio.fail_after(2):
+            await a.leave()
+        nursery.cancel_scope.cancel()
+    assert "unfinished work" not in caplog.text

@@ -15,6 +15,9 @@ if TYPE_CHECKING:
 
     from trio_gossip._model.members import Member
 
+ESTABLISHED: Final = "trio-gossip established"
+"""Name of the built-in RPC handler that says whether a member has found or founded its cluster."""
+
 PEERS_ASKED: Final = 3
 """Number of its oldest peers that a refused or joining member asks whether they are established.
 In a wait for DNS, the next oldest replaces each peer that cannot vouch for the seed.
