@@ -396,8 +396,8 @@ WRONG = ["2", timedelta(seconds=2), 0, math.nan]
 @pytest.mark.parametrize(
     ("name", "call", "also_wrong"),
     [
-        pytest.param("limit", lambda a, n: a.answers("x", limit=n)(echo), [None], id="answers"),
-        pytest.param("limit", lambda a, n: a.answers("x", limit=n)(items), [None], id="a stream"),
+        pytest.param("limit", lambda a, n: a.answers("x", limit=n)(echo), [], id="answers"),
+        pytest.param("limit", lambda a, n: a.answers("x", limit=n)(items), [], id="a stream"),
         pytest.param("limit", lambda a, n: a.events(n), [None], id="events"),
         pytest.param("limit", lambda a, n: a.subscribe("x", limit=n), [None], id="subscribe"),
         pytest.param("count", lambda a, n: a.owners("key", n), [None, 1.5, math.inf], id="owners"),
