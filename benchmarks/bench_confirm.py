@@ -26,7 +26,7 @@ Columns:
 The contenders take turns, after one round to warm up. Figures are the median
 and range of the rounds, and ratios are taken within each round.
 
-The default run takes about six minutes. This runs one row in a few seconds:
+The default run takes about seven minutes. This runs one row in a few seconds:
 
   bench_confirm.py --clusters asyncio --kinds shared --callers 64 --rounds 1
 """
