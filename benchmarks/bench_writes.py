@@ -26,8 +26,8 @@ import time
 from collections import defaultdict
 from contextlib import ExitStack
 
-from bench_expiring import Workers
 from common import harness
+from expiring.workers import Workers
 
 KINDS = {"shared": "shared", "expiring": "ours"}
 """The contender in ``expiring/process.py`` for each kind of key."""

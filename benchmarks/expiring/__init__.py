@@ -1,1 +1,1 @@
-"""The parts of ``bench_expiring.py``: the worker process of each contender."""
+"""The parts of ``bench_expiring.py`` and ``bench_writes.py``: the workers of each contender."""

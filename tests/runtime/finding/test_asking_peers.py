@@ -36,12 +36,14 @@ async def test_a_member_abstains_only_if_the_question_names_a_seed(gossip_networ
 
 async def test_a_question_that_is_open_at_a_stop_is_no_unfinished_work(gossip_network, caplog):
     async def hang(_question):
+        asked.set()
         await trio.sleep_forever()
 
+    asked = trio.Event()
     async with gossip_network.clusters("a", "b") as (a, b), trio.open_nursery() as nursery:
         driver_of(b).features.rpc_server.by_name[ESTABLISHED].call = hang
         nursery.start_soon(driver_of(a).features.rpc_client.ask, b.local, ESTABLISHED, b"")
-        await trio.sleep(0.1)
+        await asked.wait()
         with trio.fail_after(2):
             await a.leave()
         nursery.cancel_scope.cancel()
