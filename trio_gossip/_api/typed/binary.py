@@ -1,0 +1,135 @@
+"""The writer for a value whose declared bytes are not UTF-8; see ``_util/attachments.py``.
+
+It is pydantic's JSON serializer for the same schema, except that such bytes become a token. So the
+program's serializers run as for any other value, and what they hide stays hidden. Bytes are
+attached only if their token has reached the JSON.
+"""
+
+from __future__ import annotations
+
+import re
+import secrets
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any, Final
+
+from trio_gossip._util.attachments import attach, reference_to
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+_NOT_SCHEMAS: Final = frozenset(["default", "metadata", "config", "expected", "members"])
+"""The keys under which a node of a schema has the program's data."""
+
+
+class Tokens:
+    """The bytes that one writing has replaced. Use it as a context manager around that writing.
+
+    Attributes:
+        found: The bytes, each at the index that its token names.
+    """
+
+    def __init__(self) -> None:
+        self.found: list[bytes] = []
+        # Random, so that no text in the value can pose as a token. No payload contains it.
+        self._prefix = secrets.token_hex(16)
+        self._reset: Any = None
+
+    def __enter__(self) -> None:
+        self._reset = _TOKENS.set(self)
+
+    def __exit__(self, *_: object) -> None:
+        _TOKENS.reset(self._reset)
+
+    def add(self, data: bytes) -> str:
+        """Return a new token for bytes."""
+        self.found.append(data)
+        return f"{self._prefix}-{len(self.found) - 1}-"
+
+    def to_payload(self, text: bytes) -> bytes:
+        """Return the payload for JSON with tokens. Raise ValueError if one has been changed."""
+        attachments: list[bytes] = []
+        prefix = self._prefix.encode()
+        # A split is used in place of a pattern, which would have to be compiled for each value.
+        first, *pieces = text.split(b'"' + prefix)
+        parts = [first]
+        for piece in pieces:
+            if rest := _TOKEN_END.match(piece):
+                parts += [reference_to(len(attachments)), piece[rest.end() :]]
+                attachments.append(self.found[int(rest[1])])
+        if len(attachments) != text.lower().count(prefix):
+            raise ValueError("bytes that are not UTF-8 cannot be made part of a text")
+        return attach(attachments, b"".join(parts))
+
+
+_TOKEN_END: Final = re.compile(rb'-(\d+)-"')
+_TOKENS: Final[ContextVar[Tokens]] = ContextVar("tokens")
+
+
+def make_writer(schema: dict[str, Any], config: Any) -> Callable[..., bytes]:
+    """Return a ``to_json`` for a pydantic core schema, to be called inside :class:`Tokens`."""
+    from pydantic_core import SchemaSerializer
+
+    make: Any = SchemaSerializer
+    copy = _with_tokens(schema)
+    # By default, pydantic ignores the copy of a model's schema and reuses its class's serializer.
+    try:
+        serializer: SchemaSerializer = make(copy, config, _use_prebuilt=False)
+    except TypeError:  # an older pydantic, which `_with_tokens` keeps from doing that
+        serializer = make(copy, config)
+    return serializer.to_json
+
+
+def _write_bytes(value: Any, write: Callable[[Any], Any]) -> Any:
+    """Write bytes as their model's settings say, or as a token if that fails."""
+    try:
+        return write(value)
+    except UnicodeDecodeError:
+        if not isinstance(value, bytes):
+            raise
+        return _TOKENS.get().add(value)
+
+
+def _with_tokens(part: Any) -> Any:
+    """Return a copy of a schema in which :func:`_write_bytes` writes the bytes."""
+    if part.__class__ in (list, tuple):
+        return part.__class__(map(_with_tokens, part))
+    if part.__class__ is not dict:
+        return part
+    kind = part.get("type")
+    if not isinstance(kind, str):  # the fields of a record, or the members of a tagged union
+        return {name: _with_tokens(child) for name, child in part.items()}
+
+    node = {key: item if key in _NOT_SCHEMAS else _with_tokens(item) for key, item in part.items()}
+    own = node.get("serialization")
+    if kind == "bytes":
+        writer = {"type": "function-wrap", "function": _write_bytes}
+        if own is None:
+            node["serialization"] = writer
+        elif own["type"] == "function-wrap":
+            own.setdefault("schema", {"type": "bytes", "serialization": writer})
+    elif kind == "generator" and node.get("items_schema", {}).get("type") == "bytes":
+        # An Iterable has become a list, which pydantic would write without a schema. Records must
+        # still be written that way, since the class of each may hide more than the declared one.
+        node["type"] = "list"
+    elif kind in ("model", "dataclass") and own is None:
+        # An older pydantic builds this serializer anew; see `make_writer`.
+        node["serialization"] = dict(node)
+    return node
+
+
+def has_text_bytes(part: Any, mode: str = "utf8") -> bool:
+    """Return whether a schema writes some bytes as they are, which JSON allows only for UTF-8."""
+    if part.__class__ in (list, tuple):
+        return any(has_text_bytes(child, mode) for child in part)
+    if part.__class__ is not dict:
+        return False
+    kind = part.get("type")
+    if not isinstance(kind, str):
+        return has_text_bytes(list(part.values()), mode)
+    if "serialization" in part or part.get("serialization_exclude"):
+        return False
+    if kind == "bytes":
+        return mode == "utf8"
+    if "config" in part:
+        mode = part["config"].get("ser_json_bytes", "utf8")
+    return has_text_bytes([item for key, item in part.items() if key not in _NOT_SCHEMAS], mode)
