@@ -24,6 +24,8 @@ def as_boolean(name: str, value: object) -> bool:
     Raises:
         ConfigError: ``value`` is not a boolean, an integer, None, or text that spells a boolean.
     """
+    if value is False or value is True:  # a fast path: each RPC has two such arguments
+        return value
     if value is None or isinstance(value, int):
         return bool(value)
     if not isinstance(value, str):

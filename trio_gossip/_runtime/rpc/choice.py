@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Container
 
     from trio_gossip._runtime.rpc.client import RpcClient
+    from trio_gossip._runtime.rpc.preference import Preference
 
 
 def choose(client: RpcClient, names: list[str], handler: str, serial: int) -> str:
@@ -24,6 +25,17 @@ def choose(client: RpcClient, names: list[str], handler: str, serial: int) -> st
     member = names[0] if len(names) == 1 else _best(client, names, handler)
     client.outliers.record_turn(member, serial)
     return member
+
+
+def first_choice(
+    client: RpcClient, names: list[str], handler: str, preference: Preference
+) -> list[str]:
+    """Return the candidates without trouble that the caller likes best, or else all candidates."""
+    now = trio.current_time()
+    for group in preference.groups(names):
+        if able := [name for name in group if not any(_trouble(client, handler, now, name))]:
+            return able
+    return names
 
 
 def has_choice(
@@ -47,8 +59,10 @@ def preferred(
     members that are not ready stay in.
     """
     ready = [name for name in names if not client.is_unready(name)]
-    if any(name not in unable for name in ready):
-        names = ready
+    for name in ready:  # each call with `wait` runs this, and `any` takes several times as long
+        if name not in unable:
+            names = ready
+            break
     now = trio.current_time()
     not_avoided = [name for name in names if not _is_avoided(client, handler, now, name)]
     return not_avoided or names
