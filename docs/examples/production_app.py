@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 import database  # your own module
 from fastapi import Depends, FastAPI, HTTPException
 
-from trio_gossip import ClusterStoppedError, UnconfirmedError, open_member
+from trio_gossip import ClusterStoppedError, UnavailableError, open_member
 
 
 async def ship_orders():
@@ -56,5 +56,5 @@ async def set_flag(name: str, on: bool):
     try:
         app.state.cluster.shared.set_json(f"flag/{name}", on)
         await app.state.cluster.confirm()
-    except (UnconfirmedError, ClusterStoppedError):
+    except UnavailableError:
         raise HTTPException(503) from None

@@ -10,7 +10,7 @@ import hmac
 import os
 import secrets
 
-from trio_gossip import PeerUnreachableError
+from trio_gossip import UnavailableError
 
 # Without a tag, agents and scripts would own keys too. Calls for those keys would take a detour,
 # and would fail while such a member hangs.
@@ -32,7 +32,7 @@ def is_revoked(cluster, token_id):
 def check_ready(cluster):
     """Raise if the member has the setting quorum, and may lack what others have written."""
     if cluster.config.quorum and not cluster.is_ready:
-        raise PeerUnreachableError("this member is not ready: try another one")
+        raise UnavailableError("this member is not ready: try another one")
 
 
 IDLE_SECONDS = 1800

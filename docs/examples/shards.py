@@ -11,7 +11,7 @@ from zlib import crc32
 
 import trio
 
-from trio_gossip import PeerUnreachableError, QuestionRefusedError, current_job
+from trio_gossip import CallTimeoutError, ClusterStoppedError, UnavailableError, current_job
 
 SHARDS = [f"shard-{number}" for number in range(8)]  # must be the same on all members
 TAG = "role=owner"
@@ -35,7 +35,7 @@ async def ask(cluster, key, call, request, *, timeout):  # noqa: ASYNC109 - as i
     """Call the owner of a key, and retry while it moves. The handler must recognize a repeat.
 
     Raises:
-        TimeoutError: No owner has responded in time. The call may still have taken effect.
+        CallTimeoutError: No owner has responded in time. The call may still have taken effect.
     """
     last_error = None
     deadline = trio.current_time() + timeout
@@ -44,10 +44,13 @@ async def ask(cluster, key, call, request, *, timeout):  # noqa: ASYNC109 - as i
             return await cluster.ask_owner(
                 shard_of(key), call, request, tag=TAG, again=True, timeout=seconds_left
             )
-        except (MovedError, QuestionRefusedError, PeerUnreachableError) as error:
+        except ClusterStoppedError:
+            raise  # no retry can succeed
+        except (MovedError, UnavailableError) as error:
             last_error = error
         await trio.sleep(min(RETRY_SECONDS, seconds_left))
-    raise TimeoutError(f"no owner of {key!r} responded within {timeout} s") from last_error
+    text = f"no owner of {key!r} responded within {timeout} s"
+    raise CallTimeoutError(text) from last_error
 
 
 class _Shard:

@@ -6,7 +6,7 @@ import box_office
 import pytest
 import trio
 
-from trio_gossip import CallTimeoutError, PeerUnreachableError, QuestionRefusedError
+from trio_gossip import PeerUnreachableError, UnavailableError
 
 pytestmark = pytest.mark.long
 
@@ -59,7 +59,7 @@ async def test_no_seat_is_sold_twice(gossip_network):
             await trio.sleep(0.3)
             try:
                 seat = await buy(client)
-            except (CallTimeoutError, PeerUnreachableError, QuestionRefusedError):
+            except UnavailableError:
                 continue
             assert seat not in seats, f"seat {seat} was sold twice"
             seats.append(seat)

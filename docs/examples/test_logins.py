@@ -4,7 +4,7 @@ from contextlib import suppress
 
 import trio
 
-from trio_gossip import ClusterStoppedError, PeerUnreachableError, open_member
+from trio_gossip import UnavailableError, open_member
 
 WORKERS = ["a", "b", "c"]
 
@@ -27,7 +27,7 @@ async def test_no_confirmed_login_is_lost(gossip_network):
         async with gossip_network.random_faults("crash", "terminate"):
             for number in range(60):
                 name = gossip_network.serving[number % len(gossip_network.serving)]
-                with suppress(ClusterStoppedError, PeerUnreachableError):
+                with suppress(UnavailableError):
                     await log_in(gossip_network.cluster_of(name), f"user-{number}")
                     confirmed.append(f"user-{number}")
                 await trio.sleep(0.5)

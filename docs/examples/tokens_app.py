@@ -11,7 +11,7 @@ import os
 from flask import Flask
 from recipes import TOKEN_SECONDS, is_revoked
 
-from trio_gossip import PeerUnreachableError, start_member
+from trio_gossip import UnavailableError, start_member
 
 STORE = os.environ["TRIO_GOSSIP_STORE"]  # without one, the application must not start
 
@@ -23,7 +23,7 @@ def get_cluster():
     return start_member(bind="127.0.0.1", cluster="shop", store=STORE, env=True)
 
 
-@app.errorhandler(PeerUnreachableError)
+@app.errorhandler(UnavailableError)
 def unavailable(_error):
     """Respond to a check on a member that is not ready, or to an unconfirmed write."""
     return {"detail": "try again later"}, 503
@@ -41,5 +41,5 @@ def revoke(token_id):
 def check(token_id):
     cluster = get_cluster()
     if not cluster.is_ready:  # its copy may be old: it was cut off, or has started from its store
-        raise PeerUnreachableError("this member is not ready")
+        raise UnavailableError("this member is not ready")
     return {"revoked": is_revoked(cluster, token_id)}

@@ -12,7 +12,7 @@ from functools import partial
 
 import trio
 
-from trio_gossip import Cluster, Config, GossipError, Question, open_member
+from trio_gossip import AnswerError, Cluster, Config, Question, UnavailableError, open_member
 
 
 def connect(lan: Cluster, wan: Cluster) -> None:
@@ -42,7 +42,7 @@ async def show(lan: Cluster, wan: Cluster) -> None:
             for datacentre in sorted({member.tags["dc"] for member in wan.members(tag="dc")}):
                 try:
                     print(datacentre, "has", *await roles_of(lan, datacentre), flush=True)
-                except GossipError as error:
+                except (UnavailableError, AnswerError) as error:
                     print(datacentre, "did not respond:", error, flush=True)
             await anext(events)
 

@@ -15,6 +15,7 @@ from trio_gossip import (
     LocalProtocolError,
     MemberGoneError,
     PeerUnreachableError,
+    UnavailableError,
     UnconfirmedError,
     open_member,
     start_member,
@@ -218,7 +219,7 @@ async def test_a_logout_counts_on_a_worker_that_lacks_the_session(gossip_network
         with gossip_network.isolate("b"):
             session_id = await recipes.log_in(a, "ann")
             assert recipes.get_user(b, session_id) is None
-            with suppress(PeerUnreachableError):
+            with suppress(UnavailableError):
                 await recipes.log_out(b, session_id)
         await gossip_network.run_for(20)
         assert b.expiring("sessions", ttl=recipes.IDLE_SECONDS).get_json(session_id) == "ann"

@@ -13,7 +13,7 @@ import strict_codes
 
 import trio_gossip
 from tests.project.files import ROOT
-from trio_gossip import PeerUnreachableError, open_member
+from trio_gossip import PeerUnreachableError, UnavailableError, open_member
 from trio_gossip.testing import AsyncioNetwork
 
 pytestmark = pytest.mark.long
@@ -52,12 +52,12 @@ async def test_the_far_side_refuses_reads_renewals_and_logins_until_it_has_caugh
         with gossip_network.partition(["a", "b"], ["c"]):
             await gossip_network.run_for(61)
             await recipes.revoke(a, "stolen")
-            with pytest.raises(PeerUnreachableError, match="not ready"):
+            with pytest.raises(UnavailableError, match="not ready"):
                 recipes.is_revoked(c, "stolen")
-            with pytest.raises(PeerUnreachableError, match="not ready"):
+            with pytest.raises(UnavailableError, match="not ready"):
                 recipes.get_user(c, session_id)
             for write in (recipes.log_in, recipes.issue_code):
-                with pytest.raises(PeerUnreachableError, match="not ready"):
+                with pytest.raises(UnavailableError, match="not ready"):
                     await write(c, "bob")
             assert c.expiring("sessions", ttl=65).time_left(session_id) < 5
             assert keys_of(c, "sessions", 65) == [session_id]
@@ -142,7 +142,7 @@ def test_the_script_revokes_on_its_own_side_and_then_fails(monkeypatch):
     async def script(_name):
         try:
             await revoke_token.main("stolen")
-        except PeerUnreachableError as error:
+        except UnavailableError as error:
             errors.append(str(error))
 
     async def main():

@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgpack
 
 from trio_gossip import ClusterStoppedError, GossipError, LocalProtocolError
+from trio_gossip._model.errors import CallTimeoutError, LocalUnavailableError
 from trio_gossip._util.threads import start_in_empty_context
 from trio_gossip.contrib._channel import HeldName, LocalChannel, owner_of, token_of, wake
 
@@ -162,7 +163,7 @@ class Router:
         """Close a channel that was not read for long, preferably one whose name was dropped."""
         if not self._unread:
             self._losses.record("refused")
-            raise LocalProtocolError(f"a process has at most {CHANNELS_MAX} channels")
+            raise LocalUnavailableError(f"a process has at most {CHANNELS_MAX} channels")
         channel = self._pick_for_eviction()
         self._close(channel)
         self._losses.record("evicted", "closed %r to make room for a new channel", channel.name)
@@ -317,7 +318,7 @@ class Router:
                 if (channel := self._channels.get(reply)) is not None:
                     self._close(channel)
         if refusal:
-            raise LocalProtocolError(refusal.decode(errors="replace"))
+            raise LocalUnavailableError(refusal.decode(errors="replace"))
 
     async def _await_confirmation(self, name: str, reply: str, *, is_add: bool) -> bytes:
         """Return why a channel's owner has refused a change, or nothing if it has not."""
@@ -339,7 +340,7 @@ class Router:
             elif not member.is_active:  # its channels have ended with it
                 break
             elif waited >= CONFIRM_SECONDS:
-                raise TimeoutError(f"the owner of {name!r} did not confirm the change")
+                raise CallTimeoutError(f"the owner of {name!r} did not confirm the change")
             with suppress(TimeoutError):
                 async with asyncio.timeout(CHECK_SECONDS):
                     return await self.receive(reply)
@@ -363,7 +364,9 @@ class Router:
     def _add(self, group: str, channel: LocalChannel) -> None:
         if self._memberships >= MEMBERSHIPS_MAX:
             self._losses.record("refused")
-            raise LocalProtocolError(f"a process has at most {MEMBERSHIPS_MAX} group memberships")
+            raise LocalUnavailableError(
+                f"a process has at most {MEMBERSHIPS_MAX} group memberships"
+            )
         if group not in self._groups:
             self._subscription.add(self._group_topic + group)
             self._groups[group] = set()

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
-from trio_gossip._model.errors import ConfigError, LocalProtocolError
+from trio_gossip._model.errors import ConfigError, LocalProtocolError, LocalUnavailableError
 from trio_gossip._model.events import MemberJoined, MemberLeft, MemberUpdated, Reason
 from trio_gossip._model.members import META_BYTES_MAX, MemberState
 from trio_gossip.codec._native.summary import SUMMARY_BYTES
@@ -78,7 +78,7 @@ class Lifecycle:
     def check_present(self) -> None:
         """Raise ``LocalProtocolError`` if this member has left."""
         if self._context.leaving:
-            raise LocalProtocolError("this member has left; join again first")
+            raise LocalUnavailableError("this member has left; join again first")
 
     def check_meta(self, meta: bytes) -> None:
         """Raise ``LocalProtocolError`` if ``meta`` cannot be announced."""

@@ -4,7 +4,7 @@ import os
 
 from celery import Celery
 
-from trio_gossip import PeerUnreachableError, start_member
+from trio_gossip import UnavailableError, start_member
 
 # A directory stands in for Celery's own broker, so that this example needs no server.
 os.makedirs("queue", exist_ok=True)
@@ -23,6 +23,6 @@ def export():
         get_cluster().publish_json("progress", f"export: {percent} %")
 
 
-@app.task(autoretry_for=[PeerUnreachableError], retry_backoff=True, max_retries=20)
+@app.task(autoretry_for=[UnavailableError], retry_backoff=True, max_retries=20)
 def get_flag(name):
     return get_cluster().shared.get_json(f"flag/{name}")

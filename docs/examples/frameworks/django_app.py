@@ -6,7 +6,7 @@ from django.http import JsonResponse
 from django.urls import path
 from django.utils.deprecation import MiddlewareMixin
 
-from trio_gossip import CallTimeoutError, PeerUnreachableError, QuestionRefusedError, start_member
+from trio_gossip import UnavailableError, start_member
 
 
 def get_cluster():
@@ -17,7 +17,7 @@ def get_cluster():
 def shorten(_request, text):
     try:
         short = get_cluster().ask_any_json("role=worker", "shorten", text, timeout=5)
-    except (QuestionRefusedError, PeerUnreachableError, CallTimeoutError):
+    except UnavailableError:
         return JsonResponse({"detail": "no worker is available"}, status=503)
     return JsonResponse({"short": short})
 
@@ -28,7 +28,7 @@ def get_flag(_request, name):
 
 class UnavailableMiddleware(MiddlewareMixin):
     def process_exception(self, _request, error):
-        if isinstance(error, PeerUnreachableError):
+        if isinstance(error, UnavailableError):
             return JsonResponse({"detail": "try again later"}, status=503)
         return None
 

@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 from fastapi import FastAPI, HTTPException
 from fastapi.responses import JSONResponse
 
-from trio_gossip import CallTimeoutError, PeerUnreachableError, QuestionRefusedError, open_member
+from trio_gossip import UnavailableError, open_member
 
 
 @asynccontextmanager
@@ -23,7 +23,7 @@ async def shorten(text: str):
     cluster = app.state.cluster
     try:
         return {"short": await cluster.ask_any_json("role=worker", "shorten", text, timeout=5)}
-    except (QuestionRefusedError, PeerUnreachableError, CallTimeoutError) as error:
+    except UnavailableError as error:
         raise HTTPException(503, "no worker is available") from error
 
 
@@ -32,6 +32,6 @@ async def get_flag(name: str):
     return {name: app.state.cluster.shared.get_json(f"flag/{name}")}
 
 
-@app.exception_handler(PeerUnreachableError)
+@app.exception_handler(UnavailableError)
 async def unavailable(_request, _error):
     return JSONResponse({"detail": "try again later"}, status_code=503)

@@ -2,7 +2,7 @@
 
 from flask import Flask
 
-from trio_gossip import CallTimeoutError, PeerUnreachableError, QuestionRefusedError, start_member
+from trio_gossip import UnavailableError, start_member
 
 app = Flask(__name__)
 
@@ -16,7 +16,7 @@ def get_cluster():
 def shorten(text):
     try:
         return {"short": get_cluster().ask_any_json("role=worker", "shorten", text, timeout=5)}
-    except (QuestionRefusedError, PeerUnreachableError, CallTimeoutError):
+    except UnavailableError:
         return {"detail": "no worker is available"}, 503
 
 
@@ -25,6 +25,6 @@ def get_flag(name):
     return {name: get_cluster().shared.get_json(f"flag/{name}")}
 
 
-@app.errorhandler(PeerUnreachableError)
+@app.errorhandler(UnavailableError)
 def unavailable(_error):
     return {"detail": "try again later"}, 503

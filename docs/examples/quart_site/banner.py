@@ -9,12 +9,12 @@ from hypercorn.trio import serve
 from quart import request
 from quart_trio import QuartTrio
 
-from trio_gossip import PeerUnreachableError, open_member
+from trio_gossip import UnavailableError, open_member
 
 app = QuartTrio(__name__)
 
 
-@app.errorhandler(PeerUnreachableError)
+@app.errorhandler(UnavailableError)
 async def unavailable(_error):
     return {"detail": "try again later"}, 503
 

@@ -10,7 +10,7 @@ import trio
 from tests.project.promises.recipe import Recipe
 from tests.project.promises.verdicts import check_most, check_never
 from tests.tiers import first_in_ci
-from trio_gossip import PeerUnreachableError
+from trio_gossip import UnavailableError
 
 LOST = "a confirmed write was lost"
 STALE = "a worker served without a confirmed write"
@@ -36,7 +36,7 @@ class Tokens(Keys):
         return self._define().is_revoked(cluster, key)
 
     def _define(self):
-        return self.recipe.define(PeerUnreachableError=PeerUnreachableError)
+        return self.recipe.define(UnavailableError=UnavailableError)
 
 
 class Flags(Keys):
@@ -47,7 +47,7 @@ class Flags(Keys):
 
     def has(self, cluster, key):
         if cluster.config.quorum and not cluster.is_ready:
-            raise PeerUnreachableError("this member is not ready")
+            raise UnavailableError("this member is not ready")
         return cluster.shared.get_json(f"flag/{key}", default=False)
 
 
@@ -113,7 +113,7 @@ class Ledger:
             key = f"key-{self._attempts}"
             try:
                 await self._keys.write(cluster, key)
-            except PeerUnreachableError:
+            except UnavailableError:
                 await trio.sleep(5)  # or one cut-off worker would make most of the requests
             else:
                 self._network.note(f"{cluster.local.name} confirms {key}")
@@ -134,7 +134,7 @@ class Ledger:
         async for key in unread:
             try:
                 has_key = self._keys.has(cluster, key)
-            except PeerUnreachableError:
+            except UnavailableError:
                 inbox.send_nowait(key)
                 await cluster.wait_ready()
                 continue

@@ -8,7 +8,7 @@ from weakref import WeakKeyDictionary
 
 import attrs
 
-from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._model.errors import LocalUnavailableError
 from trio_gossip._model.items import KeyedItem
 from trio_gossip._runtime.host import Feature
 from trio_gossip._runtime.iterator import BufferedIterator
@@ -121,7 +121,7 @@ class StateChangesRegistry(Feature):
     def register(self, changes: StateChanges, records: Iterable[Record]) -> None:
         """Like :meth:`add`, for an iterator that the caller has created."""
         if len(self._open) >= CHANGES_SUBSCRIPTIONS_MAX:
-            raise LocalProtocolError(
+            raise LocalUnavailableError(
                 f"more than {CHANGES_SUBSCRIPTIONS_MAX} iterators over state changes are open"
             )
         for record in records:

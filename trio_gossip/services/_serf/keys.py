@@ -11,7 +11,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
-from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._model.errors import LocalProtocolError, LocalUnavailableError
 from trio_gossip.codec._base import DecodeError
 from trio_gossip.codec._memberlist import fields
 from trio_gossip.codec._memberlist.serf import SERF_KEYS
@@ -153,7 +153,7 @@ class SerfKeys(Service):
             self._ask(operation, b"", partial(self._end, token, operation, b""))
             return
         if self._changing is not None:
-            raise LocalProtocolError("this member is already changing the keys")
+            raise LocalUnavailableError("this member is already changing the keys")
         assert self._store is not None, "a member with a secret has a store"
         key_id = self._store.identify(secret)
         on_listed = partial(self._checked, token, operation, secret, key_id)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import attrs
 
-from trio_gossip._model.errors import LocalProtocolError
+from trio_gossip._model.errors import LocalProtocolError, LocalUnavailableError
 from trio_gossip._model.members import MemberState
 from trio_gossip.codec._base import DecodeError
 from trio_gossip.codec._memberlist.fields import pack_host
@@ -177,7 +177,7 @@ class Queries:
         )
         queries = self._split(command, command.members)
         if len(self._pending) + len(queries) > QUERIES_MAX:
-            raise LocalProtocolError(f"{QUERIES_MAX} queries are already pending")
+            raise LocalUnavailableError(f"{QUERIES_MAX} queries are already pending")
         command.sent(len(queries))
         for make in queries:
             query = make(self._clock.tick())
