@@ -7,7 +7,7 @@ import pytest
 
 from tests.api.lone import complete, error_of, forever, on_each_loop, run_alone
 from tests.drivers import driver_of
-from trio_gossip import Call, CallTimeoutError, QuestionRefusedError, StreamCall
+from trio_gossip import Call, CallTimeoutError, ConfigError, QuestionRefusedError, StreamCall
 from trio_gossip._api import calls
 from trio_gossip._runtime.jobs.runners import Runners
 from trio_gossip._runtime.replicas.registry import Replicas
@@ -58,6 +58,11 @@ def test_each_variant_of_a_call_has_its_timeout_wait_and_tag(loop):
         ("_any", "role=nobody", {}, QuestionRefusedError),
         ("_any", "role=nobody", {"wait": True, "timeout": SOON}, CallTimeoutError),
         ("_owner", "key", {"tag": "role=nobody"}, QuestionRefusedError),
+        ("_owner", "key", {"tag": "role=nobody", "wait": True, "timeout": SOON}, CallTimeoutError),
+        ("_owner", "key", {"wait": "perhaps"}, ConfigError),
+        ("_any", "role=a", {"prefer": "zone=nowhere", "timeout": SOON}, CallTimeoutError),
+        ("_any", "role=a", {"prefer": "zone"}, ConfigError),
+        ("_any", "role=nobody", {"prefer": 1, "wait": True}, TypeError),
     ]
 
     async def main(a):

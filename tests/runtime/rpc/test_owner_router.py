@@ -17,7 +17,7 @@ def router(client, script, *, quorum=None):
         lambda count: script.names[:count],
         script.ask,
         again=False,
-        has_timeout=False,
+        is_patient=False,
         quorum=quorum,
     )
 

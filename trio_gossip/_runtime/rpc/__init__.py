@@ -6,7 +6,8 @@ Member ``a`` calls a handler on member ``b``. RPC runs beside the engine, outsid
 
 1. ``_api/calls.py:CallsMixin.ask`` looks the member up. For ``ask_any``,
    ``_runtime/rpc/choice.py:choose`` picks it, and ``_runtime/rpc/balancer.py:Balancer`` moves on to
-   another if it refuses.
+   another if it refuses. For ``ask_owner``, ``_runtime/rpc/owner.py:OwnerRouter`` does both, or
+   with ``wait``, ``_runtime/rpc/owner_wait.py:WaitingOwnerRouter``.
 2. ``_runtime/rpc/client.py:RpcClient.start_call`` opens a connection to ``b``, or reuses it: calls
    are multiplexed. The sans-IO ``services/_rpc/caller.py:Caller.call`` encodes the request, and
    ``_runtime/pump.py:Pump`` moves the bytes.

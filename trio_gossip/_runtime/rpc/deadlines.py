@@ -20,7 +20,7 @@ class Deadline:
     Args:
         name: The name of the call.
         seconds: Its timeout.
-        explain: Returns a likely cause of the timeout, or an empty string, in place of ``cause``.
+        explain: Returns a likely cause of the timeout, which overrides ``cause`` unless empty.
 
     Attributes:
         is_counted: Whether the timeout has been counted. A call may wait at several members.
@@ -42,7 +42,8 @@ class Deadline:
         text = f"the call {self._name!r} did not end within {self.seconds:g} s"
         if self.unresponsive is not None:  # a routed call does not otherwise show whose log to read
             text = f"{self.unresponsive}: {text}"
-        cause = self.cause if self._explain is None else self._explain()
+        explanation = "" if self._explain is None else self._explain()
+        cause = explanation or self.cause
         return CallTimeoutError(f"{text}: {cause}" if cause else text)
 
     async def limit(self, call: Awaitable[bytes]) -> bytes:

@@ -1,0 +1,162 @@
+"""Routing for ``ask_owner`` with ``wait=True``: a call queues at a busy owner, or waits for one.
+
+It uses the same queue on the called member as ``ask_any``, but only at one member at a time. A
+queue does not report a missing handler, so a call queues only where it has been refused as busy.
+An unreachable owner is treated as it is without ``wait``.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING
+
+import trio
+
+from trio_gossip._model.errors import ClusterStoppedError, QuestionRefusedError
+from trio_gossip._runtime.exceptions import raise_unwrapped
+from trio_gossip._runtime.rpc.owner import OwnerRouter
+from trio_gossip._runtime.rpc.waiting import RETRY_SECONDS, waiting
+from trio_gossip._util.nursery import ProtectedNursery
+from trio_gossip.services._rpc.caller import TooManyCallsError
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+    from contextlib import AbstractContextManager
+
+    from trio_gossip._runtime.quorum import Quorum
+    from trio_gossip._runtime.rpc.client import RpcClient
+    from trio_gossip._runtime.rpc.deadlines import Deadline
+    from trio_gossip.services._rpc.caller import Claim
+
+
+class WaitingOwnerRouter(OwnerRouter):
+    """The choice of owners for one call that may wait. Other arguments are as for the base class.
+
+    Args:
+        ask: Calls one member. Given a claim callback, it waits for a slot first.
+        handler: The name of the handler that is called.
+        deadline: The deadline of the call, which the caller enforces.
+    """
+
+    def __init__(
+        self,
+        client: RpcClient,
+        owners: Callable[[int], list[str]],
+        ask: Callable[..., Awaitable[bytes]],
+        *,
+        handler: str,
+        again: bool,
+        deadline: Deadline | None,
+        quorum: Quorum | None = None,
+        tag: object = None,
+    ) -> None:
+        super().__init__(client, owners, ask, again=again, is_patient=True, quorum=quorum, tag=tag)
+        self._ask_when_free: Callable[[str, Claim], Awaitable[bytes]] = ask
+        self._handler = handler
+        self._deadline = deadline
+        self._busy: str | None = None
+        """The owner that has refused the latest attempt as busy."""
+
+    async def _ask_in_turn(self) -> bytes:
+        """Call the key's owner. If no member can own it, wait for one that can."""
+        while True:
+            try:
+                return await super()._ask_in_turn()
+            except QuestionRefusedError as error:
+                if error.reason not in ("no member", "no handler", "leaving"):
+                    raise
+                cause = str(error)
+            await self._wait_for_owner(cause)
+
+    async def _wait_for_owner(self, cause: str) -> None:
+        """Pause after a pass that found no owner, until another pass may find one."""
+        client = self._client
+        self._skipped.clear()
+        self._move_deadline = None
+        has_members = self.choose() is not None
+        if client.observer is not None and not has_members:
+            client.observer.call_waits_for_member(self._handler)
+        with waiting(client, self, self._handler, self._deadline, lambda: cause):
+            if has_members:
+                await trio.sleep(RETRY_SECONDS)  # no event announces a new handler
+            while self.choose() is None and not client.is_stopped:
+                await client.changed.park()
+        if client.is_stopped:
+            raise ClusterStoppedError
+
+    async def _prepare_retry(self, owner: str, error: Exception) -> bool:
+        if isinstance(error, TooManyCallsError):
+            with self._waiting_at(owner):
+                await self._wait_for_change(owner, RETRY_SECONDS)
+            return True
+        if isinstance(error, QuestionRefusedError) and error.reason == "busy":
+            self._busy = owner
+            self._move_deadline = None  # it has been reached, so a later outage gets the full time
+            return True
+        return await super()._prepare_retry(owner, error)
+
+    async def _attempt(self, owner: str) -> bytes:
+        is_busy = owner == self._busy
+        self._busy = None
+        if not is_busy:
+            return await super()._attempt(owner)
+
+        try:
+            with self._client.retrying(self._serial, owner):
+                response = await self._queue_at(owner)
+        except BaseExceptionGroup as group:
+            raise_unwrapped(group)
+        if response is not None:
+            return response
+        self._forget_catching_up()
+        raise QuestionRefusedError(f"{owner} is busy", reason="busy")
+
+    async def _queue_at(self, owner: str) -> bytes | None:
+        """Call an owner when it has a free slot. Return None if the call must be routed anew."""
+        # No event announces that an owner has caught up, and has its key back from a stand-in.
+        patience = RETRY_SECONDS if self._catching_up() else math.inf
+        queueing = trio.move_on_after(patience)
+        watching = trio.CancelScope()
+
+        async def follow_key() -> None:
+            with watching:
+                while self._is_still_owner(owner):
+                    await self._client.changed.park()
+                if not watching.cancel_called:  # a slot may have come before this task has run
+                    queueing.cancel()
+
+        def claim() -> bool:
+            # A request that is sent must not be cancelled here, or it could run twice.
+            if queueing.cancel_called or not self._is_still_owner(owner):
+                queueing.cancel()
+                return False
+            queueing.deadline = math.inf
+            watching.cancel()
+            end_wait()
+            return True
+
+        response = None
+        with self._waiting_at(owner) as end_wait:
+            async with ProtectedNursery() as nursery:
+                with queueing:
+                    nursery.start_soon(follow_key)
+                    try:
+                        response = await self._ask_when_free(owner, claim)
+                    except QuestionRefusedError as error:
+                        if error.reason != "busy" and not queueing.cancel_called:
+                            raise
+                        await trio.sleep(RETRY_SECONDS)  # even its queue is full
+                watching.cancel()
+        return response
+
+    def _is_still_owner(self, owner: str) -> bool:
+        """Return whether ``owner`` is still the first choice."""
+        # A member that has gone may come back under its name, and then its refusal does not hold.
+        ranked = self._owners(len(self._skipped) + 2)
+        for name in self._skipped.keys() - ranked:
+            del self._skipped[name]
+        return owner == self.choose()
+
+    def _waiting_at(self, owner: str) -> AbstractContextManager[Callable[[], object]]:
+        cause = f"the key's owner, {owner}, is busy"
+        return waiting(self._client, self, self._handler, self._deadline, lambda: cause)
