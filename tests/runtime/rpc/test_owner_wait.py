@@ -220,3 +220,20 @@ async def test_a_wait_for_an_owner_ends_when_the_member_stops(gossip_network, nu
         assert not results
     await wait_all_tasks_blocked()
     assert [type(result) for result in results] == [ClusterStoppedError]
+
+
+@pytest.mark.long
+async def test_queued_calls_go_to_the_next_owner_after_a_crash(gossip_network, nursery):
+    async with gossip_network.clusters("a", "b", "c") as members:
+        served = serve(members, 5)
+        a = members[0]
+        key = key_of(a, "b", "c")
+        results = []
+        for request in (b"begun", b"1", b"2"):
+            results += [await begin(nursery, ask_waiting, a, key, request)]
+            await trio.sleep(0.5)
+        await gossip_network.crash("b")
+        await trio.sleep(30)
+        assert isinstance(results[0][0], PeerUnreachableError)
+        assert results[1:] == [[b"c"], [b"c"]]
+        assert sorted(served) == [b"1", b"2", b"begun"]
