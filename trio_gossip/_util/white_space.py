@@ -12,6 +12,8 @@ import reprlib
 import zlib
 from typing import Any, Final
 
+from trio_gossip._util.attachments import with_sizes
+
 _START: Final = b"\t \t\t  \t "
 """The byte 0xB2 as white space, which tells marks from white space that means nothing."""
 
@@ -50,15 +52,15 @@ def split_marks(data: bytes) -> tuple[bytes, Any, bool]:
     return body, tree, bool(omit)
 
 
-def without_marks(data: bytes) -> bytes:
-    """Return a value as people should see it: without marks, but with any other white space."""
+def readable_value(data: bytes) -> bytes:
+    """Return a value as people should see it: without marks, and with sizes for its attachments."""
     try:
         body, _, _ = split_marks(data)
     except Exception:  # the value's own white space merely begins as marks do
         return data
-    return body
+    return with_sizes(body)
 
 
 def abbreviate_value(data: bytes | None) -> str:
     """Return a short ``repr`` of a value. It shows both ends, of which marks would fill one."""
-    return reprlib.repr(None if data is None else without_marks(data))
+    return reprlib.repr(None if data is None else readable_value(data))

@@ -6,7 +6,7 @@ import attrs
 
 from trio_gossip._model.as_json import Record, event_record
 from trio_gossip._model.events import Event, MessageReceived
-from trio_gossip._util.white_space import without_marks
+from trio_gossip._util.white_space import readable_value
 
 
 @attrs.frozen
@@ -47,9 +47,9 @@ def timed_record(event: Event | DroppedPayload, unix_time: float, *, has_payload
 
 
 def readable_record(record: Record) -> Record:
-    """Return an event's record without the marks of unset fields in its value or payload."""
+    """Return an event's record with its value or payload as people should see it."""
     readable = dict(record)
     for name in ("value", "payload"):
         if data := record.get(name):
-            readable[name] = without_marks(data)
+            readable[name] = readable_value(data)
     return readable

@@ -11,7 +11,9 @@ defaults that cannot be read back.
 
 ``unset.py`` finds a model's unset fields, and ``marks.py`` marks them in white space after its
 JSON. If validation moves or renames them, ``second_reading.py`` finds them again. Whatever shows a
-value to people calls ``without_marks`` of ``_util/white_space.py``.
+value to people calls ``readable_value`` of ``_util/white_space.py``.
+
+``binary.py`` writes a value whose bytes are not UTF-8, and so travel beside its JSON.
 
 Terms:
 

@@ -12,10 +12,19 @@ import secrets
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final
 
+from trio_gossip._api.typed.shapes import may_hold_records
 from trio_gossip._util.attachments import attach, reference_to
+from trio_gossip._util.logs import get_logger
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+
+logger = get_logger("trio_gossip")
+
+NEEDS_BASE64: Final = (
+    "in a declared error, and in a model inside an attrs class or a Struct, bytes that are not"
+    " UTF-8 need a pydantic model with ser_json_bytes='base64' and val_json_bytes='base64'"
+)
 
 _NOT_SCHEMAS: Final = frozenset(["default", "metadata", "config", "expected", "members"])
 """The keys under which a node of a schema has the program's data."""
@@ -92,7 +101,8 @@ def _write_bytes(value: Any, write: Callable[[Any], Any]) -> Any:
 def _with_tokens(part: Any) -> Any:
     """Return a copy of a schema in which :func:`_write_bytes` writes the bytes."""
     if part.__class__ in (list, tuple):
-        return part.__class__(map(_with_tokens, part))
+        make: Any = part.__class__
+        return make(map(_with_tokens, part))
     if part.__class__ is not dict:
         return part
     kind = part.get("type")
@@ -107,14 +117,23 @@ def _with_tokens(part: Any) -> Any:
             node["serialization"] = writer
         elif own["type"] == "function-wrap":
             own.setdefault("schema", {"type": "bytes", "serialization": writer})
-    elif kind == "generator" and node.get("items_schema", {}).get("type") == "bytes":
-        # An Iterable has become a list, which pydantic would write without a schema. Records must
+    elif kind == "generator" and not may_hold_records(node):
+        # pydantic writes the list that an Iterable has become without its schema. Records must
         # still be written that way, since the class of each may hide more than the declared one.
         node["type"] = "list"
+    elif kind == "call" and own is None:  # the same holds for a NamedTuple before pydantic 2.14
+        items = [item["schema"] for item in node["arguments_schema"].get("arguments_schema", ())]
+        items = [{"type": "any"} if may_hold_records(item) else item for item in items]
+        node["serialization"] = {"type": "tuple", "items_schema": items}
     elif kind in ("model", "dataclass") and own is None:
         # An older pydantic builds this serializer anew; see `make_writer`.
         node["serialization"] = dict(node)
     return node
+
+
+def warn_of_text_bytes(what: str) -> None:
+    """Log that a declaration has bytes which cannot be attached. It works while they are text."""
+    logger.warning("%s cannot carry all bytes: %s", what, NEEDS_BASE64)
 
 
 def has_text_bytes(part: Any, mode: str = "utf8") -> bool:
