@@ -17,6 +17,7 @@ from trio_gossip._model.errors import ClusterStoppedError
 from trio_gossip._util.coroutine_proxy import CoroutineProxy
 from trio_gossip.testing.kit.loop import POLL_INTERVAL, THREAD_WAIT
 from trio_gossip.testing.kit.tasks import CURRENT_PROCESS, Tasks
+from trio_gossip.testing.kit.trio_threads import waiting_for_threads
 from trio_gossip.testing.kit.wire import Gate
 
 if TYPE_CHECKING:
@@ -94,12 +95,6 @@ def pause_with(gate: Gate) -> None:
     _PAUSER.task_spawned(trio.lowlevel.current_task())
 
 
-def is_put_off(task: trio.lowlevel.Task) -> bool:
-    """Return whether a task has been woken, but takes its step only when its process resumes."""
-    gate: Gate | None = getattr(task.coro, "gate", None)
-    return gate is not None and task in gate.stopped_tasks
-
-
 async def stop_while_shut(gate: Gate) -> None:
     """Make the current task and its nurseries stop while a gate is shut, also if it is shut now."""
     task = trio.lowlevel.current_task()
@@ -130,7 +125,7 @@ class TrioTasks(Tasks):
             CURRENT_PROCESS.set(self)
             pause_with(self._gate)
             try:
-                with scope:
+                with scope, waiting_for_threads():
                     await trio.lowlevel.checkpoint()  # the process may be paused or dead already
                     await function()
             finally:

@@ -12,8 +12,8 @@ from trio.testing import MockClock
 
 import trio_gossip
 from trio_gossip.testing import GossipNetwork
-from trio_gossip.testing.kit import handler_threads, processes
-from trio_gossip.testing.kit.trio_tasks import is_put_off
+from trio_gossip.testing.kit import processes, trio_tasks, trio_threads
+from trio_gossip.testing.kit.trio_threads import is_put_off
 
 
 class RealTime:
@@ -33,13 +33,18 @@ class RealTime:
 @pytest.fixture(autouse=True)
 def real_time(monkeypatch):
     real_time = RealTime()
-    monkeypatch.setattr(handler_threads, "time", real_time)
+    monkeypatch.setattr(trio_threads, "time", real_time)
     return real_time
 
 
 @pytest.fixture
-def ten_sleeps_a_call(monkeypatch):
-    monkeypatch.setattr(handler_threads, "THREAD_WAIT", 9.5e-5)
+def twenty_sleeps_in_a_row(monkeypatch):
+    monkeypatch.setattr(trio_threads, "POLLING_WAIT", 19.5e-5)
+
+
+@pytest.fixture
+def ten_sleeps_a_task(monkeypatch):
+    monkeypatch.setattr(trio_threads, "THREAD_WAIT", 9.5e-5)
 
 
 @pytest.fixture
@@ -83,6 +88,172 @@ def serve(cluster, function, *args):
         return b"done"
 
 
+def program(function, *args):
+    async def main(_):
+        async with trio_gossip.open_member():
+            await function(*args)
+            await trio.sleep_forever()
+
+    return main
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("function", [work, work_twice, partial(in_children, work)])
+async def test_the_clock_waits_for_a_programs_threads(gossip_network, function):
+    done = trio.Event()
+
+    async def main():
+        await function()
+        done.set()
+
+    async with gossip_network.programs(program(main), "a"):
+        await done.wait()
+
+
+@pytest.mark.long
+async def test_the_clock_waits_for_a_task_that_outlives_its_handler(gossip_network):
+    async def start_elsewhere():
+        nursery.start_soon(work_twice)
+
+    async with gossip_network.clusters("a") as (a,), trio.open_nursery() as nursery:
+        serve(a, start_elsewhere)
+        await a.ask("a", "work")
+
+
+@pytest.mark.long
+async def test_the_clock_waits_for_the_thread_of_an_async_job(gossip_network):
+    done = trio.Event()
+
+    async def job():
+        await work()
+        done.set()
+
+    async with gossip_network.clusters("a") as (a,):
+        a.add_every("job", 10, job)
+        with trio.fail_after(15):
+            await done.wait()
+
+
+@pytest.mark.long
+async def test_a_singletons_thread_in_a_program_is_not_awaited(gossip_network, real_time, release):
+    started = threading.Event()
+
+    def job():
+        started.set()
+        release.wait()
+
+    async with gossip_network.programs(program(trio.sleep, 0), "a") as (a,):
+        a.add_singleton("job", job)
+        await trio.sleep(15)
+        assert started.wait(60)
+        release.set()
+    assert real_time.sleeps == 0
+
+
+@pytest.mark.long
+def test_a_seed_replays_beside_a_programs_threads():
+    async def repeat():
+        for _ in range(3):
+            await work_twice()
+
+    async def main(network):
+        async with (
+            network.programs(program(repeat), "a"),
+            network.cluster("b", join="a"),
+        ):
+            await trio.sleep(5)
+
+    def digest():
+        network = GossipNetwork(0)
+        network.run(main, network)
+        return network.trace.digest()
+
+    assert digest() == digest()
+
+
+@pytest.mark.long
+async def test_an_endless_thread_leaves_the_others_their_limit(
+    gossip_network, monkeypatch, real_time, release
+):
+    done = trio.Event()
+
+    async def main():
+        async with trio.open_nursery() as nursery:
+            with monkeypatch.context() as patch:
+                patch.setattr(trio_threads, "THREAD_WAIT", 9.5e-5)
+                nursery.start_soon(block, release, name="same")
+                await trio.sleep(1)
+            assert real_time.sleeps == 10
+            nursery.start_soon(work, name="same")
+            await trio.sleep(1)
+            done.set()
+
+    async with gossip_network.programs(program(main), "a"):
+        await done.wait()
+
+
+async def poll_without_a_pause():
+    while True:
+        await trio.to_thread.run_sync(time.sleep, 0.002)
+
+
+async def poll_in_new_tasks():
+    while True:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(trio.to_thread.run_sync, time.sleep, 0.002)
+
+
+async def poll_with_brief_pauses():
+    while True:
+        await trio.to_thread.run_sync(time.sleep, 0.002)
+        await trio.sleep(1e-9)
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("twenty_sleeps_in_a_row")
+@pytest.mark.parametrize("poll", [poll_without_a_pause, poll_in_new_tasks, poll_with_brief_pauses])
+async def test_the_wait_for_a_program_that_polls_ends(gossip_network, real_time, poll):
+    async with gossip_network.programs(program(poll), "a"):
+        await trio.sleep(5)
+    assert real_time.sleeps == 20
+
+
+async def wait_for_more_work():
+    with trio.move_on_after(1e-9):
+        await trio.Event().wait()
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("ten_sleeps_a_task", "twenty_sleeps_in_a_row")
+@pytest.mark.parametrize("rest", [partial(trio.sleep, 0.01), wait_for_more_work])
+async def test_a_task_that_rests_between_threads_is_always_awaited(
+    gossip_network, monkeypatch, real_time, rest
+):
+    """Each thread holds the clock for exactly one sleep, in which it is released and abandoned."""
+    done = trio.Event()
+    scope = release = None
+
+    def sleep(_):
+        real_time.sleeps += 1
+        scope.cancel()
+        release.set()
+
+    async def main():
+        nonlocal scope, release
+        for _ in range(30):
+            release = threading.Event()
+            with trio.move_on_after(1) as scope:
+                await block(release)
+            release.set()
+            await rest()
+        done.set()
+
+    monkeypatch.setattr(real_time, "sleep", sleep)
+    async with gossip_network.programs(program(main), "a"):
+        await done.wait()
+    assert real_time.sleeps == 30
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(
     "function",
@@ -93,7 +264,6 @@ async def test_the_clock_waits_for_a_handlers_threads(gossip_network, function):
         serve(a, function)
         assert await b.ask("a", "work") == b"done"
         assert await a.ask("a", "work") == b"done"
-        assert not handler_threads._current_holder().seconds_left
 
 
 @pytest.mark.long
@@ -133,8 +303,10 @@ async def test_the_clock_waits_for_more_calls_to_a_program_than_it_has_threads(g
 
 
 @pytest.mark.long
-@pytest.mark.usefixtures("ten_sleeps_a_call")
-async def test_the_threads_of_a_call_share_one_limit(gossip_network, real_time, release):
+@pytest.mark.usefixtures("ten_sleeps_a_task")
+async def test_a_task_that_has_used_up_its_limit_is_not_awaited_again(
+    gossip_network, real_time, release
+):
     async def poll():
         while True:
             with trio.move_on_after(0.2):
@@ -149,7 +321,7 @@ async def test_the_threads_of_a_call_share_one_limit(gossip_network, real_time, 
 
 
 @pytest.mark.long
-@pytest.mark.usefixtures("ten_sleeps_a_call")
+@pytest.mark.usefixtures("ten_sleeps_a_task")
 async def test_calls_that_hang_together_are_awaited_together(gossip_network, real_time, release):
     async with gossip_network.clusters("a") as (a,):
         serve(a, block, release)
@@ -159,7 +331,7 @@ async def test_calls_that_hang_together_are_awaited_together(gossip_network, rea
 
 
 @pytest.mark.long
-@pytest.mark.usefixtures("ten_sleeps_a_call")
+@pytest.mark.usefixtures("ten_sleeps_a_task")
 @pytest.mark.parametrize(("rate", "threshold", "sleeps"), [(0, 0.001, 1), (1, 0, 0)])
 def test_the_clocks_own_real_time_is_respected(real_time, release, rate, threshold, sleeps):
     async def main():
@@ -173,14 +345,10 @@ def test_the_clocks_own_real_time_is_respected(real_time, release, rate, thresho
 
 
 @pytest.mark.long
-async def test_other_threads_are_not_awaited(gossip_network, nursery, real_time, release):
-    async def start_elsewhere():
-        nursery.start_soon(block, release)
-        await trio.sleep(1)
-
+async def test_the_tests_own_threads_are_not_awaited(gossip_network, nursery, real_time, release):
     nursery.start_soon(block, release)
     async with gossip_network.clusters("a") as (a,):
-        serve(a, start_elsewhere)
+        serve(a, trio.sleep, 1)
         await a.ask("a", "work")
     assert real_time.sleeps == 0
 
@@ -245,7 +413,11 @@ async def test_a_thread_that_ends_after_a_fault_releases_the_clock(gossip_networ
 @pytest.mark.long
 def test_a_run_without_threads_is_not_affected(monkeypatch):
     async def main(network):
-        async with network.clusters("a", "b") as (a, b):
+        async with (
+            network.programs(program(trio.sleep, 1), "a") as (a,),
+            network.cluster("b", join="a") as b,
+        ):
+            await network.wait_agreed()
             serve(a, trio.sleep, 1)
             await in_children(partial(b.ask, "a", "work"))
 
@@ -256,6 +428,7 @@ def test_a_run_without_threads_is_not_affected(monkeypatch):
 
     with_waiting = digest()
     monkeypatch.setattr(processes, "waiting_for_threads", nullcontext)
+    monkeypatch.setattr(trio_tasks, "waiting_for_threads", nullcontext)
     assert digest() == with_waiting
 
 
