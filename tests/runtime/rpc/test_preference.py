@@ -31,7 +31,7 @@ def test_a_word_that_could_be_a_tag_or_a_name_is_refused(prefer):
 
 
 @pytest.mark.parametrize(
-    "prefer", [True, 1, b"zone=a", {"zone=a"}, [None], [["zone=a"]], iter([]), {"a": 1}, {1: "a"}]
+    "prefer", [True, 1, b"zone=a", {"zone=a"}, [1], [["zone=a"]], iter([]), {"a": 1}, {1: "a"}]
 )
 def test_a_wrong_type_is_refused(prefer):
     with pytest.raises(TypeError, match="prefer"):
@@ -53,6 +53,7 @@ def test_the_program_may_change_its_argument_during_the_call():
         (("zone=empty", "zone=far"), "e"),
         ("zone=other", "bcde"),
         ([], "bcde"),
+        ([None, "zone=far"], "e"),
     ],
 )
 async def test_calls_are_balanced_within_the_first_choice_that_has_a_candidate(

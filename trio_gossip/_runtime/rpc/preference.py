@@ -14,7 +14,7 @@ from trio_gossip._model.members import Member
 from trio_gossip._util.quoting import quoted
 
 _Tag: TypeAlias = Mapping[str, str] | str
-Prefer: TypeAlias = Member | _Tag | Sequence[Member | _Tag]
+Prefer: TypeAlias = Member | _Tag | Sequence[Member | _Tag | None]
 
 
 class Preference:
@@ -30,7 +30,8 @@ class Preference:
     """
 
     def __init__(self, prefer: object, alive: Callable[[_Tag], list[str]]) -> None:
-        self.choices = [_checked(choice) for choice in _as_sequence(prefer)]
+        # `cluster.member(NAME)` returns None once a member that has gone is forgotten.
+        self.choices = [_checked(choice) for choice in _as_sequence(prefer) if choice is not None]
         self._alive = alive
 
     def groups(self, candidates: list[str]) -> Iterator[list[str]]:
