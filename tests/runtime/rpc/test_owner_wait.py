@@ -15,6 +15,7 @@ from trio_gossip import (
 from trio_gossip._runtime.rpc.deadlines import Deadline
 from trio_gossip._runtime.rpc.owner import CATCH_UP_SECONDS, MOVE_SECONDS
 from trio_gossip._runtime.rpc.owner_wait import WaitingOwnerRouter
+from trio_gossip._runtime.rpc.server import STARTUP_SECONDS
 from trio_gossip._runtime.rpc.waiting import RETRY_SECONDS
 from trio_gossip.services._rpc.caller import TooManyCallsError
 
@@ -32,12 +33,30 @@ def move_key(client, script, names):
 
 
 async def test_a_call_keeps_its_place_at_a_busy_owner(client, nursery, autojump_clock):
-    script = Script(b=[refused("no handler")], c=[BUSY, after(100)], d=[b"d"])
+    script = Script(b=[refused("no handler"), hang], c=[BUSY, after(100)], d=[b"d"])
     results = await begin(nursery, router(client, script).ask)
     move_key(client, script, "bc")
     assert [call.name for call in client.open_calls()] == ["work"]
     await trio.sleep(101)
-    assert (results, script.asked, client.open_calls()) == ([b"done"], ["b", "c", "c"], [])
+    assert (results, sorted(script.asked), client.open_calls()) == ([b"done"], list("bbcc"), [])
+
+
+async def test_a_sent_call_stays_although_the_first_owner_adds_the_handler(client, autojump_clock):
+    claims = []
+
+    async def hold(claim):
+        claims.append(claim)
+        await trio.sleep_forever()
+
+    async def grant(claim):
+        await trio.sleep(5)
+        assert claim()
+        assert not claims[0]()
+        await trio.sleep(5)
+        return b"c"
+
+    script = Script(b=[refused("no handler"), unreachable(), hold, b"b"], c=[BUSY, grant])
+    assert await router(client, script).ask() == b"c"
 
 
 async def test_a_first_attempt_from_a_thread_leads_into_the_queue(client, autojump_clock):
@@ -237,3 +256,23 @@ async def test_queued_calls_go_to_the_next_owner_after_a_crash(gossip_network, n
         assert isinstance(results[0][0], PeerUnreachableError)
         assert results[1:] == [[b"c"], [b"c"]]
         assert sorted(served) == [b"1", b"2", b"begun"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("adds_handler", [False, True])
+async def test_calls_queue_in_order_at_a_stand_in_until_the_owner_adds_the_handler(
+    gossip_network, nursery, adds_handler
+):
+    async with gossip_network.clusters("a", "b", "c") as (a, b, c):
+        await trio.sleep(STARTUP_SECONDS)
+        served = serve([c], 5)
+        key = key_of(a, "b", "c")
+        requests = [b"%d" % number for number in range(5)]
+        results = []
+        for request in requests:
+            results.append(await begin(nursery, ask_waiting, a, key, request))
+            await trio.sleep(0.3)
+        served_by_owner = serve([b], 5) if adds_handler else []
+        await trio.sleep(30)
+        assert results == [[b"c"]] + [[b"b" if adds_handler else b"c"]] * 4
+        assert served + sorted(served_by_owner) == requests

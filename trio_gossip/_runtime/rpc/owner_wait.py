@@ -1,18 +1,19 @@
 """Routing for ``ask_owner`` with ``wait=True``: a call queues at a busy owner, or waits for one.
 
-It uses the same queue on the called member as ``ask_any``, but only at one member at a time. A
-queue does not report a missing handler, so a call queues only where it has been refused as busy.
+It uses the same queue on the called member as ``ask_any``, but accepts a slot from only one member.
+A queue does not report a missing handler, so that is the owner that has refused the call as busy.
 An unreachable owner is treated as it is without ``wait``.
 """
 
 from __future__ import annotations
 
 import math
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import trio
 
-from trio_gossip._model.errors import ClusterStoppedError, QuestionRefusedError
+from trio_gossip._model.errors import ClusterStoppedError, GossipError, QuestionRefusedError
 from trio_gossip._runtime.exceptions import raise_unwrapped
 from trio_gossip._runtime.rpc.owner import OwnerRouter
 from trio_gossip._runtime.rpc.waiting import RETRY_SECONDS, waiting
@@ -118,12 +119,19 @@ class WaitingOwnerRouter(OwnerRouter):
         queueing = trio.move_on_after(patience)
         watching = trio.CancelScope()
 
+        def leave_queue() -> None:
+            if not watching.cancel_called:  # a slot may have come before a watcher has run
+                queueing.cancel()
+
         async def follow_key() -> None:
             with watching:
-                while self._is_still_owner(owner):
-                    await self._client.changed.park()
-                if not watching.cancel_called:  # a slot may have come before this task has run
-                    queueing.cancel()
+                async with ProtectedNursery() as watchers:
+                    for name, refusal in self._skipped.items():
+                        if refusal.reason == "no handler":
+                            watchers.start_soon(self._watch_for_handler, name, leave_queue)
+                    while self._is_still_owner(owner):
+                        await self._client.changed.park()
+                    leave_queue()
 
         def claim() -> bool:
             # A request that is sent must not be cancelled here, or it could run twice.
@@ -148,6 +156,20 @@ class WaitingOwnerRouter(OwnerRouter):
                         await trio.sleep(RETRY_SECONDS)  # even its queue is full
                 watching.cancel()
         return response
+
+    async def _watch_for_handler(self, name: str, on_added: Callable[[], None]) -> None:
+        """Report when an owner that lacked the handler adds it, and so has its key back."""
+
+        def decline() -> bool:
+            # Only a member with the handler grants a slot. Nothing else announces a new handler.
+            self._skipped.pop(name, None)
+            on_added()
+            return False
+
+        while name in self._skipped:
+            with suppress(GossipError):  # the call is still queued at the stand-in
+                await self._ask_when_free(name, decline)
+            await trio.sleep(RETRY_SECONDS)
 
     def _is_still_owner(self, owner: str) -> bool:
         """Return whether ``owner`` is still the first choice."""
