@@ -107,7 +107,7 @@ thread = cluster._thread
 thread.soon(lambda: driver_of(cluster).nursery.start_soon(run_out_of_memory))
 assert thread.ended.exception(60) is not None
 django_app.get_cluster()  # as the next request does
-assert client.get("/livez").status_code == 500
+assert client.get("/livez").status_code == 503  # from the middleware
 """
 
 

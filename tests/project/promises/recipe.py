@@ -38,6 +38,9 @@ class Recipe:
 
     async def run_around(self, serve, **names):
         """Run code that ends inside a member's block, and await ``serve(cluster)`` there."""
-        code = f"{self.code}    await serve(cluster)\n"
-        program = compile(code, self.page, "exec", flags=ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
-        await eval(program, {**names, "serve": serve})
+        await replace(self, code=f"{self.code}    await serve(cluster)\n").run(**names, serve=serve)
+
+    async def run(self, **names):
+        """Run code that awaits at its top level."""
+        program = compile(self.code, self.page, "exec", flags=ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
+        await eval(program, names)

@@ -1,19 +1,20 @@
-"""The recipe "Cache invalidation": once a fault is over, no cache keeps an old value.
+"""The recipe for gaps in a topic: once a fault is over, no cache keeps an old value.
 
 The manual makes an exception for a publisher that is cut off and never rejoins. So a round has
 either stops or outages, but not both.
 """
 
 import random
+from functools import partial
 
 import pytest
 import trio
 
 from tests.project.promises.recipe import Recipe
 from tests.project.promises.verdicts import check_most, check_never, find_broken_promise
-from trio_gossip import open_member
+from trio_gossip import Gap, open_member
 
-INVALIDATION = Recipe.read("examples/chat/cache.py")
+INVALIDATION = Recipe.find("guides/pubsub.md", 'subscribe("invalidate"')
 NAMES = ["web-1", "web-2", "web-3"]
 
 STOPS = ("crash", "terminate")
@@ -32,7 +33,7 @@ class Shop:
 
     def __init__(self, network, recipe):
         self._network = network
-        self._recipe = recipe.define()
+        self._recipe = recipe
         self._rng = random.Random(network.seed)
         self._changed = 0  # the rows below this number have their new value
         self._caches = {}
@@ -45,7 +46,7 @@ class Shop:
         self._caches[name] = cache
         async with open_member(join=NAMES) as cluster, trio.open_nursery() as nursery:
             await cluster.wait_ready()
-            nursery.start_soon(self._recipe.follow_invalidations, cluster, cache)
+            nursery.start_soon(partial(self._recipe.run, cluster=cluster, rows=cache, Gap=Gap))
             while True:
                 await trio.sleep(self._rng.uniform(0.1, 0.5))
                 if self.is_writing:
@@ -80,7 +81,8 @@ class Shop:
         key = str(self._changed)
         self._changed += 1
         self._network.note(f"{cluster.local.name} changes row {key}")
-        self._recipe.invalidate(cluster, cache, key)
+        cache.pop(key, None)
+        cluster.publish("invalidate", key.encode())
 
 
 async def play(network, recipe):

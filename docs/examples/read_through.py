@@ -1,0 +1,156 @@
+"""A read-through cache that is spread over the members. Copy this file into your program.
+
+A value is cached under its key and that key's version. An invalidation deletes nothing: it gives
+the key a new version, so a slow computation or a handover cannot bring the old value back.
+"""
+
+import uuid
+from collections import OrderedDict
+from contextlib import asynccontextmanager, suppress
+from weakref import WeakValueDictionary
+
+import trio
+
+from trio_gossip import Call, UnavailableError
+
+TTL = 3600  # seconds from the start of a computation until its value expires
+BYTES_MAX = 256 * 2**20  # for each member
+COMPUTATIONS_MAX = 4  # at a time, for each member
+TIMEOUT = 30  # seconds for a read, which must outlast the 10 that it takes to notice a cut link
+HANDOVER_SECONDS = 10
+SERVING = "cache=serving"
+
+Slot = tuple[str, str]  # a key and its version
+Entry = tuple[bytes, float]  # a value and the seconds until it expires
+READ = Call("cache.read", Slot, Entry)
+HAS = Call("cache.has", Slot, bool)
+KEEP = Call("cache.keep", tuple[Slot, Entry], None)
+
+
+class Memory:
+    """One member's entries. When it is full, it evicts the least recently used."""
+
+    def __init__(self):
+        self.entries = OrderedDict()
+        self.size = 0
+
+    def get(self, slot):
+        if slot not in self.entries:
+            return None
+        value, deadline, _size = self.entries[slot]
+        seconds_left = deadline - trio.current_time()
+        if seconds_left <= 0:
+            return None
+        self.entries.move_to_end(slot)
+        return value, seconds_left
+
+    def put(self, slot, value, seconds_left):
+        if slot in self.entries:
+            self.size -= self.entries.pop(slot)[-1]
+        size = len(slot[0]) + len(value) + 500  # Python's objects take about that much
+        self.entries[slot] = value, trio.current_time() + seconds_left, size
+        self.size += size
+        while self.size > BYTES_MAX:
+            _slot, oldest = self.entries.popitem(last=False)
+            self.size -= oldest[-1]
+
+
+class Cache:
+    """One member's part of the cache. Programs call ``get`` and ``invalidate``."""
+
+    def __init__(self, cluster, compute):
+        self.cluster = cluster
+        self.compute = compute
+        self.memory = Memory()
+        self.locks = WeakValueDictionary()  # a lock disappears with the last call that uses it
+        self.computing = set()
+        self.limiter = trio.CapacityLimiter(COMPUTATIONS_MAX)
+        # When a version expires, the values from before it have long expired.
+        self.versions = cluster.expiring("cache versions", ttl=2 * TTL)
+
+    async def get(self, key):
+        """Return a key's value. Raise UnavailableError, or AnswerError if ``compute`` fails."""
+        if not self.cluster.is_ready:
+            raise UnavailableError("this member is not ready, and may have missed an invalidation")
+        slot = key, self.versions.get_text(key, "")
+        value, _seconds_left = await self.call_owner(key, READ, slot, wait=True)
+        return value
+
+    async def invalidate(self, key):
+        """Outdate a key's value, after its source has changed. If this raises, call it again."""
+        self.versions.set_text(key, uuid.uuid4().hex)
+        await self.cluster.confirm()
+
+    async def call_owner(self, key, call, request, *, wait=False):
+        """Call a key's owner, or the next one if that is out of reach."""
+        owners = self.cluster.owners(key, 2, tag=SERVING)
+        return await self.cluster.ask_any(
+            SERVING, call, request, prefer=owners, again=True, wait=wait, timeout=TIMEOUT
+        )
+
+    async def read(self, slot):
+        async with self.locks.setdefault(slot, trio.Lock()):
+            if entry := self.memory.get(slot):
+                return entry
+            entry = await self.borrow(slot) or await self.compute_entry(slot)
+            self.memory.put(slot, *entry)
+            return entry
+
+    async def borrow(self, slot):
+        """Return the entry if any member has it, such as the key's previous owner."""
+        patience = trio.current_time() + HANDOVER_SECONDS
+        while not self.memory.get(slot) and trio.current_time() < patience:
+            async with self.cluster.ask_all("cache", HAS, slot, timeout=1) as replies:
+                async for name, has_it in replies:
+                    if has_it and name != self.cluster.local.name:
+                        with suppress(UnavailableError):
+                            return await self.cluster.ask(name, READ, slot, timeout=TIMEOUT)
+            # A member that stops refuses calls, but is about to hand its entries over.
+            reasons = [getattr(error, "reason", "") for error in replies.missing.values()]
+            if "leaving" not in reasons or not self.cluster.is_ready:
+                break
+            await trio.sleep(0.1)
+        return self.memory.get(slot)
+
+    async def compute_entry(self, slot):
+        self.computing.add(slot)
+        try:
+            async with self.limiter:
+                deadline = trio.current_time() + TTL
+                # Others may wait for the value, so the work goes on if its caller gives up.
+                with trio.fail_after(TIMEOUT, shield=True):
+                    value = await self.compute(slot[0])
+                return value, deadline - trio.current_time()
+        finally:
+            self.computing.remove(slot)
+
+    async def has(self, slot):
+        return slot in self.computing or self.memory.get(slot) is not None
+
+    async def keep(self, request):
+        slot, entry = request
+        self.memory.put(slot, *entry)
+
+    async def hand_over(self):
+        """Send the entries to their next owners, the most recently used first."""
+        self.cluster.update_tags({"cache": "leaving"})
+        for slot in [*reversed(self.memory.entries), *self.locks]:
+            async with self.locks.setdefault(slot, trio.Lock()):  # waits for a computation
+                entry = self.memory.get(slot)
+            if entry:
+                await self.call_owner(slot[0], KEEP, (slot, entry))
+
+
+@asynccontextmanager
+async def open_cache(cluster, compute):
+    """Serve a part of the cache during a block. ``await compute(key)`` returns a key's bytes."""
+    cache = Cache(cluster, compute)
+    cluster.answers(READ)(cache.read)
+    cluster.answers(HAS)(cache.has)
+    cluster.answers(KEEP)(cache.keep)
+    cluster.update_tags({"cache": "serving"})
+    try:
+        yield cache
+    finally:
+        with trio.move_on_after(HANDOVER_SECONDS, shield=True), suppress(UnavailableError):
+            await cache.hand_over()

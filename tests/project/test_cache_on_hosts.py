@@ -1,0 +1,106 @@
+"""The manual's read-through cache in real processes, each on its own host."""
+
+import json
+import os
+import subprocess
+import sys
+from collections import Counter
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.hosts import hosts
+from tests.project.files import ROOT
+
+pytestmark = [pytest.mark.long, pytest.mark.sockets]
+
+ADDRESSES = {"a": "10.9.0.1", "b": "10.9.0.2", "c": "10.9.0.3"}
+KEYS = [f"image-{number}" for number in range(60)]
+PROGRAM = Path(__file__).with_name("caching_member.py")
+
+
+class Site:
+    """Three hosts, each with one process of ``caching_member.py``."""
+
+    def __init__(self, log, stack):
+        self._log = log
+        self._stack = stack
+        self._processes = {}
+        self.hosts = dict(
+            zip(ADDRESSES, stack.enter_context(hosts(3, "10.9.0.{}/24")), strict=True)
+        )
+
+    def start(self, name):
+        folders = os.pathsep.join(map(str, [ROOT, ROOT / "transports", ROOT / "docs/examples"]))
+        arguments = [self._log, name, ADDRESSES[name], *ADDRESSES.values()]
+        process = subprocess.Popen(
+            [*self.hosts[name].prefix, sys.executable, PROGRAM, *arguments],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+            env=os.environ | {"PYTHONPATH": folders},
+        )
+        self._stack.enter_context(process)
+        self._stack.callback(process.kill)
+        self._processes[name] = process
+
+    def terminate(self, name):
+        self._processes[name].terminate()
+
+    def has_ended(self, name):
+        return self._processes[name].poll() is not None
+
+    def do(self, **commands):
+        """Have members run a command each, all at once, and return their responses."""
+        for name, words in commands.items():
+            print(*words, file=self._processes[name].stdin, flush=True)
+        return [json.loads(self._processes[name].stdout.readline()) for name in commands]
+
+    def wait_for_all(self):
+        self.do(**dict.fromkeys(ADDRESSES, ("wait_serving", 3)))
+
+    def read_everywhere(self):
+        return self.do(**dict.fromkeys(ADDRESSES, ("read", *KEYS)))
+
+    def computed(self):
+        return Counter(self._log.read_text().split())
+
+
+@pytest.fixture
+def site(tmp_path):
+    with ExitStack() as stack:
+        site = Site(tmp_path / "computed", stack)
+        for name in ADDRESSES:
+            site.start(name)
+        site.wait_for_all()
+        yield site
+
+
+def test_a_hundred_callers_of_a_cold_key_share_one_computation(site):
+    reads = ["read"] + ["cold"] * 33
+    assert site.do(a=reads, b=reads, c=[*reads, "cold"]) == [33, 33, 34]
+    assert site.computed() == {"cold": 1}
+
+
+def test_a_rolling_deploy_recomputes_no_key(site):
+    assert site.read_everywhere() == [len(KEYS)] * 3
+    for name, reader in zip(ADDRESSES, "bca", strict=True):
+        site.terminate(name)
+        while not site.has_ended(name):
+            assert site.do(**{reader: ["read", *KEYS]}) == [len(KEYS)]
+        site.start(name)
+        site.wait_for_all()
+        assert site.read_everywhere() == [len(KEYS)] * 3
+    assert site.computed() == Counter(KEYS)
+
+
+@pytest.mark.slow
+def test_a_cut_link_fails_no_read(site):
+    assert site.read_everywhere() == [len(KEYS)] * 3
+    for name, other in ("ab", "ba"):
+        chain = f"type filter hook input priority 0; ip saddr {ADDRESSES[other]} drop;"
+        site.hosts[name].raise_firewall(f"table inet cut {{ chain input {{ {chain} }}; }}")
+    for _ in range(3):
+        assert site.read_everywhere() == [len(KEYS)] * 3
+    assert max(site.computed().values()) <= 2
