@@ -1,8 +1,9 @@
-"""The writer for a value whose declared bytes are not UTF-8; see ``_util/attachments.py``.
+"""Writing and reading a value whose declared bytes are not UTF-8; see ``_util/attachments.py``.
 
-It is pydantic's JSON serializer for the same schema, except that such bytes become a token. So the
-program's serializers run as for any other value, and what they hide stays hidden. Bytes are
-attached only if their token has reached the JSON.
+The writer is pydantic's JSON serializer for the same schema, except that such bytes become a
+token. So the program's serializers run as for any other value, and what they hide stays hidden.
+Bytes are attached only if their token has reached the JSON. A wrap serializer of the program would
+be given the token, and might derive something from it, so such a value is refused.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from __future__ import annotations
 import re
 import secrets
 from contextvars import ContextVar
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from trio_gossip._api.typed.shapes import may_hold_records
@@ -24,6 +26,11 @@ logger = get_logger("trio_gossip")
 NEEDS_BASE64: Final = (
     "in a declared error, and in a model inside an attrs class or a Struct, bytes that are not"
     " UTF-8 need a pydantic model with ser_json_bytes='base64' and val_json_bytes='base64'"
+)
+
+_WRAPPED: Final = (
+    "a wrap serializer cannot be given bytes that are not UTF-8; use a plain serializer, or a model"
+    " with ser_json_bytes='base64' and val_json_bytes='base64'"
 )
 
 _NOT_SCHEMAS: Final = frozenset(["default", "metadata", "config", "expected", "members"])
@@ -42,6 +49,7 @@ class Tokens:
         # Random, so that no text in the value can pose as a token. No payload contains it.
         self._prefix = secrets.token_hex(16)
         self._reset: Any = None
+        self._is_seen = False
 
     def __enter__(self) -> None:
         self._reset = _TOKENS.set(self)
@@ -54,8 +62,18 @@ class Tokens:
         self.found.append(data)
         return f"{self._prefix}-{len(self.found) - 1}-"
 
+    def watch(self, serializer: Callable[..., Any], *args: Any) -> Any:
+        """Call a wrap serializer of the program, and note whether it is given a token."""
+        count = len(self.found)
+        try:
+            return serializer(*args)
+        finally:
+            self._is_seen |= len(self.found) > count
+
     def to_payload(self, text: bytes) -> bytes:
-        """Return the payload for JSON with tokens. Raise ValueError if one has been changed."""
+        """Return the payload for JSON with tokens. Raise ValueError if the program has seen one."""
+        if self._is_seen:
+            raise ValueError(_WRAPPED)
         attachments: list[bytes] = []
         prefix = self._prefix.encode()
         # A split is used in place of a pattern, which would have to be compiled for each value.
@@ -65,13 +83,14 @@ class Tokens:
             if rest := _TOKEN_END.match(piece):
                 parts += [reference_to(len(attachments)), piece[rest.end() :]]
                 attachments.append(self.found[int(rest[1])])
-        if len(attachments) != text.lower().count(prefix):
+        if len(attachments) != text.count(prefix):
             raise ValueError("bytes that are not UTF-8 cannot be made part of a text")
         return attach(attachments, b"".join(parts))
 
 
 _TOKEN_END: Final = re.compile(rb'-(\d+)-"')
 _TOKENS: Final[ContextVar[Tokens]] = ContextVar("tokens")
+_PARSED: Final[ContextVar[Any]] = ContextVar("parsed")
 
 
 def make_writer(schema: dict[str, Any], config: Any) -> Callable[..., bytes]:
@@ -88,6 +107,28 @@ def make_writer(schema: dict[str, Any], config: Any) -> Callable[..., bytes]:
     return serializer.to_json
 
 
+def make_reader(schema: Any, config: Any) -> Callable[[Any], Any]:
+    """Return a function that validates parsed JSON, with bytes in it, for a pydantic core schema.
+
+    Validators must run in JSON mode, since they may undo what a serializer does in that mode. Only
+    ``validate_json`` has it, so that is called, and a first validator supplies the real input.
+    """
+    from pydantic_core import SchemaValidator, core_schema
+
+    supplied = core_schema.no_info_before_validator_function(lambda _: _PARSED.get(), schema)
+    validator = SchemaValidator(supplied, config)
+
+    def read(parsed: Any) -> Any:
+        reset = _PARSED.set(parsed)
+        try:
+            # A strict type would refuse what it accepts in JSON text, such as a string for a date.
+            return validator.validate_json("null", strict=False, by_alias=True, by_name=True)
+        finally:
+            _PARSED.reset(reset)
+
+    return read
+
+
 def _write_bytes(value: Any, write: Callable[[Any], Any]) -> Any:
     """Write bytes as their model's settings say, or as a token if that fails."""
     try:
@@ -96,6 +137,16 @@ def _write_bytes(value: Any, write: Callable[[Any], Any]) -> Any:
         if not isinstance(value, bytes):
             raise
         return _TOKENS.get().add(value)
+
+
+def _watch(serializer: Callable[..., Any], *args: Any) -> Any:
+    return _TOKENS.get().watch(serializer, *args)
+
+
+def _is_pydantics(function: Any) -> bool:
+    """Return whether a serializer is pydantic's own, such as that of a ``Sequence``."""
+    module = getattr(getattr(function, "func", function), "__module__", None)
+    return str(module).startswith("pydantic.")
 
 
 def _with_tokens(part: Any) -> Any:
@@ -111,6 +162,8 @@ def _with_tokens(part: Any) -> Any:
 
     node = {key: item if key in _NOT_SCHEMAS else _with_tokens(item) for key, item in part.items()}
     own = node.get("serialization")
+    if own and own["type"] == "function-wrap" and not _is_pydantics(wrap := own["function"]):
+        own["function"] = partial(_watch, wrap)
     if kind == "bytes":
         writer = {"type": "function-wrap", "function": _write_bytes}
         if own is None:
@@ -136,7 +189,7 @@ def warn_of_text_bytes(what: str) -> None:
     logger.warning("%s cannot carry all bytes: %s", what, NEEDS_BASE64)
 
 
-def has_text_bytes(part: Any, mode: str = "utf8") -> bool:
+def has_text_bytes(part: Any, mode: str) -> bool:
     """Return whether a schema writes some bytes as they are, which JSON allows only for UTF-8."""
     if part.__class__ in (list, tuple):
         return any(has_text_bytes(child, mode) for child in part)
