@@ -209,9 +209,33 @@ async def poll_with_brief_pauses():
         await trio.sleep(1e-9)
 
 
+async def poll_until_told_to_stop():
+    stop = trio.Event()
+    while not stop.is_set():
+        await trio.to_thread.run_sync(time.sleep, 0.002)
+        with trio.move_on_after(1e-9):
+            await stop.wait()
+
+
+async def poll_in_new_tasks_with_brief_pauses():
+    while True:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(trio.to_thread.run_sync, time.sleep, 0.002)
+        await trio.sleep(1e-9)
+
+
 @pytest.mark.long
 @pytest.mark.usefixtures("twenty_sleeps_in_a_row")
-@pytest.mark.parametrize("poll", [poll_without_a_pause, poll_in_new_tasks, poll_with_brief_pauses])
+@pytest.mark.parametrize(
+    "poll",
+    [
+        poll_without_a_pause,
+        poll_in_new_tasks,
+        poll_with_brief_pauses,
+        poll_until_told_to_stop,
+        poll_in_new_tasks_with_brief_pauses,
+    ],
+)
 async def test_the_wait_for_a_program_that_polls_ends(gossip_network, real_time, poll):
     async with gossip_network.programs(program(poll), "a"):
         await trio.sleep(5)
@@ -219,7 +243,7 @@ async def test_the_wait_for_a_program_that_polls_ends(gossip_network, real_time,
 
 
 async def wait_for_more_work():
-    with trio.move_on_after(1e-9):
+    with trio.move_on_after(0.01):
         await trio.Event().wait()
 
 

@@ -40,9 +40,9 @@ if TYPE_CHECKING:
     from types import CodeType
 
 POLLING_WAIT: Final = 5.0
-"""Real seconds for which the tasks of one function can hold the clock in a row, less the virtual
-time that they sleep. After that the clock does not wait for them. This ends a loop that starts a
-task for each poll, or that sleeps only briefly between two polls.
+"""Real seconds for which the tasks of one function can hold the clock, less the virtual time that
+passes meanwhile. After that the clock does not wait for them. This ends a loop that starts a task
+for each poll, or that pauses only briefly between two polls, whatever it waits for in the pause.
 """
 
 _WAITING_FOR_THREAD: Final = (
@@ -72,8 +72,7 @@ class _Limits:
 
     def __init__(self) -> None:
         self._since_jump: defaultdict[Task, float] = defaultdict(float)
-        self._in_a_row: defaultdict[_Siblings, float] = defaultdict(float)
-        self._last_holders: dict[_Siblings, Task] = {}
+        self._excess: defaultdict[_Siblings, float] = defaultdict(float)
         self._endless: WeakSet[Task] = WeakSet()
         self._polling: set[_Siblings] = set()
 
@@ -87,23 +86,18 @@ class _Limits:
             self._since_jump[task] += seconds
             if self._since_jump[task] >= THREAD_WAIT:
                 self._endless.add(task)
-        holders = {_Siblings.of(task): task for task in tasks}
-        self._last_holders |= holders
-        for siblings in holders:
-            self._in_a_row[siblings] += seconds
-            if self._in_a_row[siblings] >= POLLING_WAIT:
+        for siblings in set(map(_Siblings.of, tasks)):
+            self._excess[siblings] += seconds
+            if self._excess[siblings] >= POLLING_WAIT:
                 self._polling.add(siblings)
 
     def jumps(self, seconds: float) -> None:
         """Record that the clock is about to jump by ``seconds``."""
         self._since_jump.clear()
-        for siblings, task in list(self._last_holders.items()):
-            self._in_a_row[siblings] -= seconds
-            # A task that has ended, or that waits for more work, is not polling.
-            is_sleeping = trio.sleep_until.__code__ in _functions(task)
-            if not is_sleeping or self._in_a_row[siblings] <= 0:
-                del self._in_a_row[siblings]
-                del self._last_holders[siblings]
+        for siblings in list(self._excess):
+            self._excess[siblings] -= seconds
+            if self._excess[siblings] <= 0:
+                del self._excess[siblings]
 
 
 class _ThreadFinder(trio.abc.Instrument):
