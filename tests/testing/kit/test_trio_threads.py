@@ -43,7 +43,7 @@ def twenty_sleeps_in_a_row(monkeypatch):
 
 
 @pytest.fixture
-def ten_sleeps_a_task(monkeypatch):
+def ten_sleeps_a_thread(monkeypatch):
     monkeypatch.setattr(trio_threads, "THREAD_WAIT", 9.5e-5)
 
 
@@ -248,10 +248,13 @@ async def wait_for_more_work():
 
 
 @pytest.mark.long
-@pytest.mark.usefixtures("ten_sleeps_a_task", "twenty_sleeps_in_a_row")
-@pytest.mark.parametrize("rest", [partial(trio.sleep, 0.01), wait_for_more_work])
-async def test_a_task_that_rests_between_threads_is_always_awaited(
-    gossip_network, monkeypatch, real_time, rest
+@pytest.mark.usefixtures("ten_sleeps_a_thread", "twenty_sleeps_in_a_row")
+@pytest.mark.parametrize(
+    ("rest", "threads"),
+    [(partial(trio.sleep, 0.01), 30), (wait_for_more_work, 30), (trio.lowlevel.checkpoint, 19)],
+)
+async def test_each_of_a_tasks_short_threads_is_awaited(
+    gossip_network, monkeypatch, real_time, rest, threads
 ):
     """Each thread holds the clock for exactly one sleep, in which it is released and abandoned."""
     done = trio.Event()
@@ -264,7 +267,7 @@ async def test_a_task_that_rests_between_threads_is_always_awaited(
 
     async def main():
         nonlocal scope, release
-        for _ in range(30):
+        for _ in range(threads):
             release = threading.Event()
             with trio.move_on_after(1) as scope:
                 await block(release)
@@ -275,7 +278,7 @@ async def test_a_task_that_rests_between_threads_is_always_awaited(
     monkeypatch.setattr(real_time, "sleep", sleep)
     async with gossip_network.programs(program(main), "a"):
         await done.wait()
-    assert real_time.sleeps == 30
+    assert real_time.sleeps == threads
 
 
 @pytest.mark.long
@@ -327,7 +330,7 @@ async def test_the_clock_waits_for_more_calls_to_a_program_than_it_has_threads(g
 
 
 @pytest.mark.long
-@pytest.mark.usefixtures("ten_sleeps_a_task")
+@pytest.mark.usefixtures("ten_sleeps_a_thread")
 async def test_a_task_that_has_used_up_its_limit_is_not_awaited_again(
     gossip_network, real_time, release
 ):
@@ -345,7 +348,7 @@ async def test_a_task_that_has_used_up_its_limit_is_not_awaited_again(
 
 
 @pytest.mark.long
-@pytest.mark.usefixtures("ten_sleeps_a_task")
+@pytest.mark.usefixtures("ten_sleeps_a_thread")
 async def test_calls_that_hang_together_are_awaited_together(gossip_network, real_time, release):
     async with gossip_network.clusters("a") as (a,):
         serve(a, block, release)
@@ -355,7 +358,7 @@ async def test_calls_that_hang_together_are_awaited_together(gossip_network, rea
 
 
 @pytest.mark.long
-@pytest.mark.usefixtures("ten_sleeps_a_task")
+@pytest.mark.usefixtures("ten_sleeps_a_thread")
 @pytest.mark.parametrize(("rate", "threshold", "sleeps"), [(0, 0.001, 1), (1, 0, 0)])
 def test_the_clocks_own_real_time_is_respected(real_time, release, rate, threshold, sleeps):
     async def main():

@@ -6,8 +6,8 @@ empty task, so that the clock stays where it is. A run without such threads gets
 checkpoint, so its order of tasks is not affected.
 
 A thread may wait for ever or for virtual time, and a program may poll in threads. So a task can
-hold the clock for ``THREAD_WAIT`` real seconds between two jumps, and ``POLLING_WAIT`` ends a loop
-that stays below that. Whatever reaches a limit never holds the clock again. The loop for asyncio
+hold the clock for ``THREAD_WAIT`` real seconds with one thread, and ``POLLING_WAIT`` ends a loop of
+shorter threads. Whatever reaches a limit never holds the clock again. The loop for asyncio
 goes on in real time instead, which would make a test beside an endless thread as slow as reality.
 
 ``wait_all_tasks_blocked`` waits for these threads as the clock does. Virtual time passes while a
@@ -36,7 +36,7 @@ from trio_gossip._runtime.jobs.threads import Threads
 from trio_gossip.testing.kit.loop import POLL_INTERVAL, THREAD_WAIT
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Iterator
+    from collections.abc import Callable, Generator, Iterator
     from types import CodeType
 
 POLLING_WAIT: Final = 5.0
@@ -71,7 +71,7 @@ class _Limits:
     """The real time for which tasks have held the clock, and which of them still may."""
 
     def __init__(self) -> None:
-        self._since_jump: defaultdict[Task, float] = defaultdict(float)
+        self._since_step: defaultdict[Task, float] = defaultdict(float)
         self._excess: defaultdict[_Siblings, float] = defaultdict(float)
         self._endless: WeakSet[Task] = WeakSet()
         self._polling: set[_Siblings] = set()
@@ -83,17 +83,20 @@ class _Limits:
     def held(self, tasks: list[Task], seconds: float) -> None:
         """Record that these tasks have held the clock together."""
         for task in tasks:
-            self._since_jump[task] += seconds
-            if self._since_jump[task] >= THREAD_WAIT:
+            self._since_step[task] += seconds
+            if self._since_step[task] >= THREAD_WAIT:
                 self._endless.add(task)
         for siblings in set(map(_Siblings.of, tasks)):
             self._excess[siblings] += seconds
             if self._excess[siblings] >= POLLING_WAIT:
                 self._polling.add(siblings)
 
+    def stepped(self, task: Task) -> None:
+        """Record that a task has run, so a thread that it had is not stuck."""
+        self._since_step.pop(task, None)
+
     def jumps(self, seconds: float) -> None:
         """Record that the clock is about to jump by ``seconds``."""
-        self._since_jump.clear()
         for siblings in list(self._excess):
             self._excess[siblings] -= seconds
             if self._excess[siblings] <= 0:
@@ -103,12 +106,14 @@ class _Limits:
 class _ThreadFinder(trio.abc.Instrument):
     """An instrument that notes which tasks may have a thread, to spare each jump a search."""
 
-    def __init__(self) -> None:
+    def __init__(self, on_step: Callable[[Task], None]) -> None:
+        self._on_step = on_step
         root = trio.lowlevel.current_root_task()
         assert root is not None
         self._candidates = set(_task_tree(root))
 
     def after_task_step(self, task: Task) -> None:
+        self._on_step(task)
         if active_thread_count() > 0:
             self._candidates.add(task)
 
@@ -129,7 +134,7 @@ class _ClockHolder(trio.abc.Instrument):
         if self._finder is None:
             if active_thread_count() == 0:
                 return  # a run without threads does not pay for an instrument of each step
-            self._finder = _ThreadFinder()
+            self._finder = _ThreadFinder(self._limits.stepped)
             trio.lowlevel.add_instrument(self._finder)
         statistics = trio.lowlevel.current_statistics()
         if statistics.tasks_runnable > 0 or statistics.seconds_to_next_deadline <= 0:
