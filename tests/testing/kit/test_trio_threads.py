@@ -242,6 +242,24 @@ async def test_the_wait_for_a_program_that_polls_ends(gossip_network, real_time,
     assert real_time.sleeps == 20
 
 
+@pytest.mark.long
+@pytest.mark.usefixtures("twenty_sleeps_in_a_row")
+async def test_an_earlier_rest_does_not_prolong_the_wait_for_a_poller(
+    gossip_network, monkeypatch, real_time, release
+):
+    async def main():
+        async with trio.open_nursery() as nursery:
+            with monkeypatch.context() as patch:
+                patch.setattr(trio_threads, "THREAD_WAIT", 9.5e-5)
+                nursery.start_soon(block, release, name="same")
+                await trio.sleep(0.001)
+            nursery.start_soon(poll_without_a_pause, name="same")
+
+    async with gossip_network.programs(program(main), "a"):
+        await trio.sleep(5)
+    assert real_time.sleeps == 10 + 20
+
+
 async def wait_for_more_work():
     with trio.move_on_after(0.01):
         await trio.Event().wait()
