@@ -15,6 +15,7 @@ from trio_gossip import Call, UnavailableError
 
 TTL = 3600  # seconds from the start of a computation until its value expires
 BYTES_MAX = 256 * 2**20  # for each member
+VALUE_BYTES_MAX = 3 * 2**20  # a call carries 20 MiB, and JSON can take six bytes for one
 COMPUTATIONS_MAX = 4  # at a time, for each member
 TIMEOUT = 30  # seconds for a read, which must outlast the 10 that it takes to notice a cut link
 HANDOVER_SECONDS = 10
@@ -25,6 +26,7 @@ Entry = tuple[bytes, float]  # a value and the seconds until it expires
 READ = Call("cache.read", Slot, Entry)
 HAS = Call("cache.has", Slot, bool)
 KEEP = Call("cache.keep", tuple[Slot, Entry], None)
+MISSING = b"", float("-inf"), 0  # the value, deadline and size of a slot that is not in memory
 
 
 class Memory:
@@ -35,24 +37,20 @@ class Memory:
         self.size = 0
 
     def get(self, slot):
-        if slot not in self.entries:
-            return None
-        value, deadline, _size = self.entries[slot]
-        seconds_left = deadline - trio.current_time()
-        if seconds_left <= 0:
+        value, deadline, _size = self.entries.get(slot, MISSING)
+        if (seconds_left := deadline - trio.current_time()) <= 0:
             return None
         self.entries.move_to_end(slot)
         return value, seconds_left
 
-    def put(self, slot, value, seconds_left):
-        if slot in self.entries:
-            self.size -= self.entries.pop(slot)[-1]
+    def put(self, slot, entry):
+        value, seconds_left = entry
         size = len(slot[0]) + len(value) + 500  # Python's objects take about that much
+        self.size += size - self.entries.pop(slot, MISSING)[-1]
         self.entries[slot] = value, trio.current_time() + seconds_left, size
-        self.size += size
         while self.size > BYTES_MAX:
-            _slot, oldest = self.entries.popitem(last=False)
-            self.size -= oldest[-1]
+            _slot, (_value, _deadline, size) = self.entries.popitem(last=False)
+            self.size -= size
 
 
 class Cache:
@@ -90,16 +88,15 @@ class Cache:
 
     async def read(self, slot):
         async with self.locks.setdefault(slot, trio.Lock()):
-            if entry := self.memory.get(slot):
-                return entry
-            entry = await self.borrow(slot) or await self.compute_entry(slot)
-            self.memory.put(slot, *entry)
+            if not (entry := self.memory.get(slot)):
+                entry = await self.borrow(slot) or await self.compute_entry(slot)
+                self.memory.put(slot, entry)
             return entry
 
     async def borrow(self, slot):
         """Return the entry if any member has it, such as the key's previous owner."""
-        patience = trio.current_time() + HANDOVER_SECONDS
-        while not self.memory.get(slot) and trio.current_time() < patience:
+        deadline = trio.current_time() + HANDOVER_SECONDS
+        while not self.memory.get(slot) and trio.current_time() < deadline:
             async with self.cluster.ask_all("cache", HAS, slot, timeout=1) as replies:
                 async for name, has_it in replies:
                     if has_it and name != self.cluster.local.name:
@@ -120,6 +117,8 @@ class Cache:
                 # Others may wait for the value, so the work goes on if its caller gives up.
                 with trio.fail_after(TIMEOUT, shield=True):
                     value = await self.compute(slot[0])
+                if len(value) > VALUE_BYTES_MAX:
+                    raise ValueError(f"a value of {len(value)} bytes is too large to cache")
                 return value, deadline - trio.current_time()
         finally:
             self.computing.remove(slot)
@@ -128,8 +127,7 @@ class Cache:
         return slot in self.computing or self.memory.get(slot) is not None
 
     async def keep(self, request):
-        slot, entry = request
-        self.memory.put(slot, *entry)
+        self.memory.put(*request)
 
     async def hand_over(self):
         """Send the entries to their next owners, the most recently used first."""

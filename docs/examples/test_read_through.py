@@ -27,6 +27,7 @@ class Site:
         self.computed = Counter()
         self.seconds = 0.05  # that a computation takes
         self.quorum = ()
+        self.values = {}  # for keys that are no images
 
     async def compute(self, key):
         revision = self.revisions[key]
@@ -35,7 +36,7 @@ class Site:
         await trio.sleep(self.seconds)
         if key == "broken":
             raise ValueError("not an image")
-        return PNG + b"%d" % revision
+        return self.values.get(key, PNG + b"%d" % revision)
 
     async def worker(self, name):
         async with (
@@ -108,6 +109,42 @@ async def test_a_failed_computation_is_reported_and_not_cached(site):
             with pytest.raises(AnswerError, match="not an image"):
                 await site.read(name, "broken")
     assert site.computed == {"broken": 3}
+
+
+async def test_callers_that_wait_for_a_failed_computation_share_the_next_one(site):
+    site.seconds = 2
+    site.values["key"] = None  # a bug in the computation
+
+    async def read_in_vain():
+        with pytest.raises(AnswerError):
+            await site.read("a", "key")
+
+    async with site.running(), trio.open_nursery() as nursery:
+        nursery.start_soon(read_in_vain)
+        await trio.sleep(1)
+        for name in NAMES * 10:
+            nursery.start_soon(site.read, name, "key")
+        await trio.sleep(2)
+        del site.values["key"]
+    assert site.computed == {"key": 2}
+
+
+async def test_a_huge_value_is_refused_and_spoils_no_handover(site):
+    async with site.running():
+        await site.read_all("a")
+        largest, huge, *_ = site.keys_of("c")
+        site.values = {largest: bytes(read_through.VALUE_BYTES_MAX), huge: PNG * 25_000}
+        for key in site.values:
+            await site.change("a", key)
+        assert await site.caches["a"].get(largest) == site.values[largest]
+        with pytest.raises(AnswerError):
+            await site.read("a", huge)
+        await site.network.terminate("c")
+        site.values.clear()
+        site.computed.clear()
+        for key in KEYS:
+            await site.caches["a"].get(key)
+    assert site.computed == {huge: 1}
 
 
 async def test_an_invalidation_reaches_everybody_and_spares_other_keys(site):
