@@ -10,7 +10,12 @@ from starlette.datastructures import MutableHeaders
 from starlette.requests import Request
 from starlette.responses import Response
 
-from trio_gossip import PeerUnreachableError, QuestionRefusedError, UnavailableError
+from trio_gossip import (
+    ClusterStoppedError,
+    PeerUnreachableError,
+    QuestionRefusedError,
+    UnavailableError,
+)
 
 HEADER = "mcp-session-id"
 SCOPE_KEYS = {"type", "asgi", "http_version", "method", "scheme", "client", "server"}
@@ -71,7 +76,9 @@ class SessionRouter:
                 if error.may_have_begun:
                     raise  # a response that was cut must not look complete
                 return False
-            except UnavailableError:  # this worker is overloaded, or has stopped
+            except ClusterStoppedError:
+                raise  # the response may have begun
+            except UnavailableError:  # this worker is overloaded
                 await Response(status_code=503)(scope, receive, send)
             finally:
                 disconnect.cancel()
