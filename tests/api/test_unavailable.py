@@ -179,3 +179,17 @@ async def test_too_many_open_calls_mean_not_now(world, monkeypatch):
     with pytest.raises(UnavailableError, match="already open") as caught:
         await b.ask("a", "work", b"")
     assert isinstance(caught.value, LocalProtocolError)
+
+
+@pytest.mark.long
+async def test_an_oversized_request_means_not_now_only_if_the_peers_limit_is_lower(world):
+    a = await world.start("a", message_bytes_max=70_000)
+    b = await world.start("b", message_bytes_max=90_000)
+    a.answers("work")(trio.sleep)  # never runs
+    await b.join([a.local.address])
+    with pytest.raises(LocalProtocolError, match="over the limit") as mistake:
+        await b.ask("a", "work", bytes(100_000))
+    assert not isinstance(mistake.value, UnavailableError)
+    with pytest.raises(UnavailableError) as refusal:  # as during a deploy that raises the limit
+        await b.ask("a", "work", bytes(80_000))
+    assert refusal.value.reason == "too large"
