@@ -16,7 +16,7 @@ from typing import Annotated, Any, NamedTuple
 import attrs
 import msgspec
 import pydantic
-from pydantic import AfterValidator, SecretStr
+from pydantic import AfterValidator, SecretStr, SkipValidation
 
 LIBRARIES = ("pydantic", "dataclasses", "attrs", "Struct")
 NAMES = ("note", "unit", "price")
@@ -50,6 +50,7 @@ class Leaf(NamedTuple):
         hard: Values that must arrive equal, unless they are refused.
         converted: Pairs of a value and what the type asks it to become.
         odd: Defaults that reading would refuse or change.
+        wrong: Values of another type, which must arrive equal, unless they are refused.
     """
 
     hint: Any
@@ -57,16 +58,26 @@ class Leaf(NamedTuple):
     hard: tuple = ()
     converted: tuple = ()
     odd: tuple = ()
+    wrong: tuple = ()
 
 
 COMMON_LEAVES = [
-    Leaf(int, (0, 7, -(2**62)), odd=(None,)),
+    Leaf(int, (0, 7, -(2**62)), odd=(None,), wrong=("7", 1.5)),
     Leaf(bool, (True, False)),
-    Leaf(str, ("EUR", "USD", "*" * 10, "null"), hard=("caf\udce9",), odd=(None,)),
+    Leaf(
+        str,
+        ("EUR", "USD", "*" * 10, "null"),
+        hard=("caf\udce9",),
+        odd=(None,),
+        wrong=(b"ann", DAY, Color.RED, Decimal(5)),
+    ),
+    Leaf(bytes, (b"", b"text"), hard=(b"\xff",), wrong=("cafe1234",)),
+    Leaf(date, (DAY,), wrong=("2030-01-02",)),
+    Leaf(dict[str, int] | None, (None,), wrong=({1: 1}, Limit(2))),
     Leaf(float, (0.1, 1e300), hard=(math.inf, math.nan), converted=((1, 1.0),), odd=(math.inf,)),
     Leaf(float | None, (None, 2.5), hard=(math.inf, -math.inf, math.nan), odd=(math.inf,)),
-    Leaf(Decimal, (Decimal("1.10"), Decimal(5))),
-    Leaf(Color, (Color.RED, Color.BLUE)),
+    Leaf(Decimal, (Decimal("1.10"), Decimal(5)), wrong=("1.10", 0.1)),
+    Leaf(Color, (Color.RED, Color.BLUE), wrong=("red",)),
     Leaf(datetime, (NOON, datetime(1970, 1, 2)), hard=(NOON.replace(tzinfo=LOCAL_MEAN_TIME),)),
     Leaf(
         frozenset[float | None],
@@ -87,7 +98,8 @@ COMMON_LEAVES = [
 ]
 
 PYDANTIC_LEAVES = [
-    Leaf(bytes, (b"", b"text"), hard=(b"\xff",)),
+    Leaf(SkipValidation[date | None], (None,), hard=(DAY,)),
+    Leaf(SkipValidation[frozenset[int] | None], (None,), hard=(frozenset([1]),)),
     Leaf(SecretStr | None, (None,), hard=(SecretStr("a"),), odd=(SecretStr("default"),)),
     Leaf(
         re.Pattern, (re.compile("a"), re.compile("(?i)a")), hard=(re.compile("a", re.IGNORECASE),)
@@ -172,9 +184,10 @@ class Generator:
 
     def _leaf(self, leaf):
         def draw():
-            if leaf.hard and self._random.random() < 0.08:
+            risky = leaf.hard + leaf.wrong
+            if risky and self._random.random() < 0.08:
                 self._is_hard = True
-                value = self._random.choice(leaf.hard)
+                value = self._random.choice(risky)
                 return value, picture(value)
             pairs = [*zip(leaf.easy, leaf.easy, strict=True), *leaf.converted]
             value, result = self._random.choice(pairs)

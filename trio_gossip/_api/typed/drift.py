@@ -1,0 +1,102 @@
+"""Whether a value that has been read once stays the same when it is read again.
+
+Validators run on both sides, so they must keep their own results. Two differences are not their
+doing, and show for only some values: rounding, and the order that a ``set`` gives to its items.
+
+One value cannot tell that order from a validator that swaps two coordinates. So a reordered list is
+read once more with repeated items, which only a validator that treats it as a set removes.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from copy import deepcopy
+from decimal import Decimal
+from math import isclose
+from typing import TYPE_CHECKING, Any, Final
+
+from trio_gossip._api.typed.round_trip import Change, Comparison, in_order_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from trio_gossip._api.typed.places import Place
+
+_FLOAT_ROUNDING: Final = 1e-13
+_DECIMAL_ROUNDING: Final = Decimal("1e-25")
+"""The relative errors that count as rounding: the last three of 16 and of 28 digits."""
+
+_DRIFT: Final = "it changes each time that it is read; a validator or hook must keep its own result"
+
+
+class _LooseComparison(Comparison):
+    """An exact comparison, except for rounding and for the order of distinct items.
+
+    Attributes:
+        reordered: The lists and tuples of the first value that have another order in the second.
+    """
+
+    def __init__(self, data: bytes) -> None:
+        super().__init__(data, exact=True)
+        self.reordered: list[Any] = []
+
+    def _find_in_leaf(
+        self, sent: Any, read: Any, place: Place, *, may_change: bool
+    ) -> Change | None:
+        if _is_rounded(sent, read):
+            return None
+        return super()._find_in_leaf(sent, read, place, may_change=may_change)
+
+    def _find_in_list(
+        self, sent: Any, read: Any, place: Place, *, may_change: bool
+    ) -> Change | None:
+        if sent.__class__ in (list, tuple) and (ordered := in_order_of(sent, read)):
+            self.reordered.append(sent)
+            read = ordered
+        return super()._find_in_list(sent, read, place, may_change=may_change)
+
+
+def find_drift(
+    read: object, again: object, place: Place, data: bytes, cross: Callable[[object], object]
+) -> Change | None:
+    """Return how a second reading has changed a value, or None if it has kept it.
+
+    Args:
+        read: The result of the first reading.
+        again: The result of the second.
+        place: What the type asks for.
+        data: The payload.
+        cross: Writes a value and reads it back.
+    """
+    comparison = _LooseComparison(data)
+    if change := comparison.find(read, again, place):
+        return Change(_DRIFT, change.path)
+    if not comparison.reordered:
+        return None
+
+    def edited(edit: Callable[[Any], object]) -> object:
+        # deepcopy takes an entry of its memo for the finished copy of the object with that id.
+        return deepcopy(read, {id(items): edit(items) for items in comparison.reordered})
+
+    def arrives_as(value: object, expected: object) -> bool:
+        return _LooseComparison(data).find(expected, cross(value), place) is None
+
+    with suppress(Exception):  # a validator may raise anything
+        if arrives_as(edited(lambda items: items[:1] + items + items[-1:]), read):
+            return None
+    with suppress(Exception):  # a list may have a maximum length, so this repetition keeps it
+        repeated = edited(lambda items: items[:1] * 2 + items[2:])
+        if arrives_as(repeated, edited(lambda items: items[:1] + items[2:])):
+            return None
+    change = Comparison(data, exact=True).find(read, again, place)
+    return Change(_DRIFT, change.path if change else ())
+
+
+def _is_rounded(one: object, other: object) -> bool:
+    """Return whether two numbers differ only in their last digits."""
+    if isinstance(one, float) and isinstance(other, float):
+        return isclose(one, other, rel_tol=_FLOAT_ROUNDING)
+    if isinstance(one, Decimal) and isinstance(other, Decimal):
+        are_finite = one.is_finite() and other.is_finite()
+        return are_finite and abs(one - other) <= abs(one) * _DECIMAL_ROUNDING
+    return False
