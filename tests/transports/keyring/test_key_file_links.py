@@ -39,10 +39,10 @@ def rotate(keyring):
 def refuse_writes(monkeypatch, *paths):
     write = file.write_atomically
 
-    def refusing(path, text):
+    def refusing(path, *arguments):
         if path in paths:
             raise OSError(errno.EROFS, "Read-only file system")
-        write(path, text)
+        write(path, *arguments)
 
     monkeypatch.setattr(file, "write_atomically", refusing)
 

@@ -31,10 +31,10 @@ def store_of(path):
 def refuse_writes(monkeypatch, folders, code=errno.EROFS):
     write = file.write_atomically
 
-    def refusing(path, text):
+    def refusing(path, *arguments):
         if path.parent in folders:
             raise OSError(code, os.strerror(code))
-        write(path, text)
+        write(path, *arguments)
 
     monkeypatch.setattr(file, "write_atomically", refusing)
 
