@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import Final
 
 import attrs
-import trio
 
-from trio_gossip._control.user_key import RESTORE_SECONDS, UserKey
+from trio_gossip._control.user_key import UserKey
 from trio_gossip._model.errors import ConfigError
 from trio_gossip._util.text import BadInputError
 from trio_gossip._util.variables import WHOLE_PLACEHOLDER, checked_variable, unquoted
@@ -49,19 +47,13 @@ class PageToken:
         return self.text.encode(errors="surrogateescape")
 
     async def keep(self) -> None:
-        """Stay the token that ``trio-gossip token`` prints, until cancelled.
+        """Stay the token that ``trio-gossip token`` prints, until cancelled."""
+        if self.user_key is not None:
+            await self.user_key.keep(self._switch_to)
 
-        The key's file may vanish, and is then written back. A page that starts just before that has
-        made another key, and takes the older one once it has returned.
-        """
-        while self.user_key is not None:
-            await trio.sleep(RESTORE_SECONDS)
-            self.user_key.restore()
-            with suppress(BadInputError):  # the command reports that
-                found = UserKey.load()
-                if found.folders == self.user_key.folders:  # they differ after dropping root
-                    self.user_key = found
-                    self.text = found.page_token
+    def _switch_to(self, key: UserKey) -> None:
+        self.user_key = key
+        self.text = key.page_token
 
 
 def given_token() -> str:
