@@ -12,7 +12,9 @@ from tests.drivers import driver_of
 from trio_gossip import ConfigError, JoinError, Key, KeyChangeError, Keyring, open_member
 from trio_gossip._bootstrap import first_join
 from trio_gossip._bootstrap.snapshot_format import HEAD
-from trio_gossip._control import locations
+from trio_gossip._control import locations, user_key
+from trio_gossip._runtime.exposure import is_loopback
+from trio_gossip_transports._sockets import advertise
 
 pytestmark = pytest.mark.sockets
 
@@ -190,6 +192,65 @@ async def test_a_rotation_of_the_users_key_is_refused_with_the_cure():
     async with member("a") as a:
         with pytest.raises(KeyChangeError, match="start all members with keyring="):
             await a.keys.install(Key.generate())
+
+
+@pytest.mark.long
+async def test_a_member_that_starts_during_a_logout_admits_later_ones(become_user, monkeypatch):
+    monkeypatch.setattr(user_key, "RESTORE_SECONDS", 0.01)
+    older = user_key.UserKey.load()
+    (older.folders[0] / "user.key").unlink()
+    async with member("a") as a:
+        keyring = driver_of(a).transport.keyring
+        with trio.fail_after(PATIENCE):
+            while keyring.secrets() != (older.traffic_key,):
+                older.restore()
+                await trio.sleep(0.01)
+        async with member("b", join=[a.local.address]) as b:
+            assert names(b) == ["a", "b"]
+
+
+# -- the advertised address ------------------------------------------------------------
+
+OWN = "192.0.2.7"
+
+
+@pytest.fixture
+def advertised(monkeypatch):
+    """Provide a function that returns a member's host, on a machine with the address OWN."""
+    monkeypatch.setattr(advertise, "_source_towards", lambda *_: OWN)
+
+    async def find(bind="0.0.0.0:0", **arguments):
+        async with member("a", bind, **arguments) as a:
+            return a.local.address.host
+
+    return find
+
+
+@pytest.mark.parametrize("arguments", [{}, {"quorum": ["127.0.0.1"], "start_timeout": 0}], ids=str)
+async def test_a_member_with_the_users_key_advertises_loopback(advertised, arguments):
+    assert await advertised(**arguments) == "127.0.0.1"
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        {"keyring": Keyring([bytes(32)])},
+        {"plain": True},
+        {"quorum": ["127.0.0.2"], "start_timeout": 0},
+        {"allowed_networks": ("192.0.2.0/24",)},
+    ],
+    ids=["keys", "plain", "quorum", "networks"],
+)
+async def test_other_members_advertise_the_address_of_their_host(advertised, arguments):
+    assert await advertised(**arguments) == OWN
+
+
+async def test_members_with_the_users_key_join_quietly_without_a_network(monkeypatch, caplog):
+    monkeypatch.setattr(advertise, "_source_towards", lambda *_: None)
+    monkeypatch.setattr(advertise, "_on_interfaces", lambda _: iter(()))
+    async with member("a", "0.0.0.0:0") as a, member("b", "0.0.0.0:0", join=[a.local.address]) as b:
+        assert [is_loopback(each.address) for each in b.members()] == [True, True]
+    assert caplog.messages == []
 
 
 # -- options that point to other hosts -------------------------------------------------

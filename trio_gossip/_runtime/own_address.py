@@ -63,7 +63,9 @@ class OwnAddress:
         A host's own name often resolves to loopback on that host, as on Debian.
         """
         me = self._driver.engine.local.address
-        if not is_loopback(me) or any(is_loopback(target) for target in targets):
+        if not is_loopback(me):
+            return
+        if any(is_loopback(target) or self._peers.is_own(target.host) for target in targets):
             return
         if self._driver.transport.local_address.is_wildcard:
             remedy = "this host has no other address yet"

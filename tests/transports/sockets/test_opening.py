@@ -213,10 +213,10 @@ def test_without_a_route_an_interface_address_is_advertised(monkeypatch):
     assert found == Address("192.168.0.3", 5)
 
 
-async def test_without_any_address_loopback_is_advertised_with_a_warning(monkeypatch, caplog):
+async def test_without_any_address_loopback_is_advertised(monkeypatch, caplog):
     monkeypatch.setattr(advertise, "_source_towards", lambda *_: None)
     monkeypatch.setattr(advertise, "_on_interfaces", lambda _: iter(()))
-    with caplog.at_level(logging.WARNING):
+    with caplog.at_level(logging.INFO, "trio_gossip_transports.advertising"):
         async with await open_socket_transport("0.0.0.0", 0) as transport:
             assert transport.advertise_address.host == LOOPBACK
     assert "no interface has a routable address" in caplog.text

@@ -34,7 +34,7 @@ def find_advertised(bound: Address, *, is_dual: bool) -> Address:
     """Return the address to advertise for a wildcard bind, before any peer is known.
 
     The order of preference is the source address of the default route, the address of any
-    interface, and finally loopback, with a warning. At each step IPv4 is preferred to IPv6.
+    interface, and finally loopback. At each step IPv4 is preferred to IPv6.
 
     Args:
         bound: ``0.0.0.0`` or ``::``, with the port.
@@ -51,7 +51,8 @@ def find_advertised(bound: Address, *, is_dual: bool) -> Address:
         for host in _on_interfaces(family):
             return Address(host, bound.port)
     loopback = "127.0.0.1" if socket.AF_INET in families else "::1"
-    _logger.warning(
+    # This matters only to a member with a seed on another host, which warns when it joins.
+    _logger.info(
         "listening on %s, but no interface has a routable address yet; advertising %s",
         bound,
         loopback,
