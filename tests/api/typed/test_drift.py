@@ -23,6 +23,20 @@ def shares(items):
     return [item / sum(items) for item in items]
 
 
+def centered(items):
+    return [item - sum(items) / len(items) for item in items]
+
+
+def centered_values(table):
+    return dict(zip(table, centered(table.values()), strict=True))
+
+
+def steps(rng):
+    """Return three numbers of which one is the mean."""
+    start, step = rng.random(), rng.random() * 1000
+    return [start, start + step, start + 2 * step]
+
+
 def numbers(rng, count=4):
     return rng.sample(range(1, 1000), count)
 
@@ -62,6 +76,8 @@ def test_a_validator_may_put_items_in_the_order_of_a_set(kind, validator, draw):
         (list[float], shares, floats),
         (list[Decimal], shares, numbers),
         (list[float], lambda items: [item / math.hypot(*items) for item in items], floats),
+        (list[float], centered, steps),
+        (dict[int, float], centered_values, lambda rng: dict(enumerate(steps(rng)))),
     ],
 )
 def test_a_validator_may_round_differently_each_time(kind, validator, draw):
@@ -82,6 +98,11 @@ def test_such_a_validator_works_beside_a_default_that_does_not_fit(validator, dr
     [
         (tuple[float, float], lambda pair: pair[::-1], lambda rng: floats(rng, 2)),
         (list[float], lambda pair: [pair[1], pair[0]], lambda rng: floats(rng, 2)),
+        (list[float], lambda pair: [pair[-1], pair[0]], lambda rng: floats(rng, 2)),
+        (list[float], lambda pair: [pair[-1], pair[-2]], lambda rng: floats(rng, 2)),
+        (list[float], lambda pair: [pair[0], pair[1] + 0.001], lambda _: [1e6, 0]),
+        (list[float], lambda items: [item / 2 for item in items], lambda _: [1e-20]),
+        (list[list[float]], lambda rows: [rows[0], [rows[1][0] + 1]], lambda _: [[1e20], [0]]),
         (list[int], lambda items: items[::-1], lambda _: [0, 8]),  # as a set orders them
         (FOUR, lambda items: items[::-1], numbers),
         (float, lambda seconds: seconds + 0.001, lambda rng: 1.8e9 + rng.random()),

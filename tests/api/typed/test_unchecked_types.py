@@ -83,9 +83,13 @@ def test_a_field_changes_as_its_type_asks(library, hook, hint, value, arrives_as
     assert cross(holder(library, hint, hook)(x=value)).x == arrives_as
 
 
-def test_an_unset_field_of_a_struct_gets_its_default():
-    kind = define("Struct", "Holder", {"x": int | msgspec.UnsetType}, {"x": 5})
-    assert cross(kind(x=msgspec.UNSET)).x == 5
+def test_an_unset_field_of_a_struct_travels_only_if_that_is_its_default():
+    fields = {"x": int | msgspec.UnsetType | None, "sizes": list[int]}
+    defaults = {"x": msgspec.UNSET, "sizes": ()}
+    assert cross(define("Struct", "Holder", fields, defaults)()).x is msgspec.UNSET
+    kind = define("Struct", "Holder", fields, defaults | {"x": None})
+    with pytest.raises(TypeError, match="x: UnsetType would arrive as NoneType"):
+        cross(kind(x=msgspec.UNSET))
 
 
 @EACH_LIBRARY

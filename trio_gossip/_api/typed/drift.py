@@ -12,13 +12,14 @@ from __future__ import annotations
 from contextlib import suppress
 from copy import deepcopy
 from decimal import Decimal
-from math import isclose
+from math import isclose, isfinite
 from typing import TYPE_CHECKING, Any, Final
 
 from trio_gossip._api.typed.round_trip import Change, Comparison, in_order_of
+from trio_gossip._api.typed.shapes import items_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
     from trio_gossip._api.typed.places import Place
 
@@ -39,11 +40,23 @@ class _LooseComparison(Comparison):
     def __init__(self, data: bytes) -> None:
         super().__init__(data, exact=True)
         self.reordered: list[Any] = []
+        self._scale = 0.0
+        """The largest float in the container whose items are being compared."""
+
+    def find(
+        self, sent: Any, read: Any, place: Place, *, may_change: bool = False
+    ) -> Change | None:
+        outer = self._scale
+        if items := items_of(sent):
+            self._scale = _largest_float(items)
+        change = super().find(sent, read, place, may_change=may_change)
+        self._scale = outer
+        return change
 
     def _find_in_leaf(
         self, sent: Any, read: Any, place: Place, *, may_change: bool
     ) -> Change | None:
-        if _is_rounded(sent, read):
+        if _is_rounded(sent, read, self._scale):
             return None
         return super()._find_in_leaf(sent, read, place, may_change=may_change)
 
@@ -82,7 +95,8 @@ def find_drift(
         return _LooseComparison(data).find(expected, cross(value), place) is None
 
     with suppress(Exception):  # a validator may raise anything
-        if arrives_as(edited(lambda items: items[:1] + items + items[-1:]), read):
+        # Each end has two equal items, so picking by position cannot restore the list.
+        if arrives_as(edited(lambda items: items[:1] + items + items[:1] * 2), read):
             return None
     with suppress(Exception):  # a list may have a maximum length, so this repetition keeps it
         repeated = edited(lambda items: items[:1] * 2 + items[2:])
@@ -92,10 +106,19 @@ def find_drift(
     return Change(_DRIFT, change.path if change else ())
 
 
-def _is_rounded(one: object, other: object) -> bool:
-    """Return whether two numbers differ only in their last digits."""
+def _largest_float(items: Iterable[object]) -> float:
+    """Return the largest magnitude among the finite floats, or else 0."""
+    floats = (item for item in items if isinstance(item, float))
+    return max(map(abs, filter(isfinite, floats)), default=0.0)
+
+
+def _is_rounded(one: object, other: object, scale: float) -> bool:
+    """Return whether two numbers differ only in their last digits, or in those of ``scale``.
+
+    A distance from a mean may be almost 0, but has the rounding error of the numbers around it.
+    """
     if isinstance(one, float) and isinstance(other, float):
-        return isclose(one, other, rel_tol=_FLOAT_ROUNDING)
+        return isclose(one, other, rel_tol=_FLOAT_ROUNDING, abs_tol=scale * _FLOAT_ROUNDING)
     if isinstance(one, Decimal) and isinstance(other, Decimal):
         are_finite = one.is_finite() and other.is_finite()
         return are_finite and abs(one - other) <= abs(one) * _DECIMAL_ROUNDING

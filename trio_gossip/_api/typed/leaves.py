@@ -34,13 +34,6 @@ def is_secret(leaf: object) -> bool:
     return hasattr(leaf, "get_secret_value")
 
 
-def is_unset(leaf: object) -> bool:
-    """Return whether a leaf is msgspec's ``UNSET``, which asks for its field to be left out."""
-    import msgspec
-
-    return leaf is msgspec.UNSET
-
-
 def find_lossy_form(sent: Any, read: Any, place: Place) -> bytes | None:
     """Return a leaf's JSON if the leaf can be made again neither from that nor from ``read``.
 
