@@ -257,7 +257,7 @@ class Features:
         keyring = self._host.transport.keyring
         # Serf rotates keys with its own queries, in a service that has the same code.
         if keyring is not None and wire != "serf":
-            services.append(Keys(keyring, self._gone_members))
+            services.append(Keys(keyring, self.unaccounted_members))
         for feature in self._all:
             services += feature.services
         return services
@@ -304,8 +304,9 @@ class Features:
 
     # -- what a feature needs of several others, or of one that is created after it -------
 
-    def _gone_members(self) -> list[Member]:
-        return [entry.member for entry in self.history.gone(trio.current_time())]
+    def unaccounted_members(self) -> list[Member]:
+        """Return the failed members that may only be cut off or paused."""
+        return self.history.unaccounted(trio.current_time(), self._host.engine.members())
 
     def _state_changed(
         self, scope: Scope, slot: Slot, before: Record | None, after: Record | None
