@@ -1,17 +1,31 @@
-"""A member that was stopped between ``use`` and ``remove`` drops the old key when it returns."""
+"""A member that has missed the removal of a key drops it when it returns, and keeps any other."""
+
+from contextlib import AsyncExitStack
 
 import pytest
+import trio
 
-from trio_gossip import JoinError, Key, Keyring
+from trio_gossip import JoinError, Key, Keyring, open_member
 
 pytestmark = pytest.mark.long
 
 OLD, NEW = Key(b"o" * 32), Key(b"n" * 32)
+GRACE = 120.0
+
+
+def ring(*keys):
+    return Keyring(keys, grace=GRACE, clock=trio.current_time)
 
 
 def after_use():
-    keyring = Keyring([OLD, NEW])
+    keyring = ring(OLD, NEW)
     keyring.use(NEW)
+    return keyring
+
+
+def after_removal(grace=0.0):
+    keyring = after_use()
+    keyring.remove(OLD, grace=grace)
     return keyring
 
 
@@ -20,10 +34,20 @@ async def keys_of(member):
     return report.answers[member.local.name].keys
 
 
+async def start(stack, network, names, make_ring):
+    members = []
+    for name in names:
+        seeds = [] if name == "a" else ["a"]
+        opening = network.cluster(name, join=seeds, keyring=make_ring())
+        members.append(await stack.enter_async_context(opening))
+    await network.wait_agreed()
+    return members
+
+
 @pytest.mark.parametrize("is_seed", [False, True])
 async def test_a_key_that_was_removed_meanwhile_admits_nobody(gossip_network, is_seed):
     async with (
-        gossip_network.cluster("a", keyring=Keyring([NEW])) as a,
+        gossip_network.cluster("a", keyring=after_removal()) as a,
         gossip_network.cluster("b", keyring=after_use()) as b,
     ):
         joiner, seed = (a, b) if is_seed else (b, a)
@@ -38,14 +62,101 @@ async def test_a_key_that_was_removed_meanwhile_admits_nobody(gossip_network, is
 @pytest.mark.parametrize(
     ("own", "peers"),
     [
-        pytest.param(after_use, [NEW, OLD], id="not removed yet"),
-        pytest.param(lambda: Keyring([OLD, NEW]), [OLD], id="still being installed"),
+        pytest.param(after_use, lambda: ring(NEW, OLD), id="not removed yet"),
+        pytest.param(after_use, lambda: ring(NEW), id="the peer has never had it"),
+        pytest.param(after_use, lambda: after_removal(GRACE), id="in its grace period"),
+        pytest.param(lambda: ring(OLD, NEW), lambda: ring(OLD), id="still being installed"),
+        pytest.param(lambda: ring(NEW, OLD), after_removal, id="put back by a deployment"),
     ],
 )
 async def test_any_other_spare_key_is_kept(gossip_network, own, peers):
     async with (
-        gossip_network.cluster("a", keyring=Keyring(peers)),
+        gossip_network.cluster("a", keyring=peers()),
         gossip_network.cluster("b", join="a", keyring=own()) as b,
     ):
         await gossip_network.run_for(1)
         assert len(await keys_of(b)) == 2
+
+
+@pytest.mark.parametrize("make_ring", [after_use, lambda: ring(NEW, OLD)], ids=["used", "unused"])
+@pytest.mark.parametrize("absence", ["cut off", "split", "forgotten"])
+async def test_a_running_member_drops_a_key_that_was_removed_in_its_absence(
+    gossip_network, make_ring, absence
+):
+    network = gossip_network
+    async with AsyncExitStack() as stack:
+        a, _, c, d = await start(stack, network, "abcd", make_ring)
+        with (
+            network.partition(["a", "b"], ["c", "d"])
+            if absence == "split"
+            else network.isolate("d")
+        ):
+            await network.run_for(60)
+            await a.keys.remove(OLD, leaked=True)
+            if absence == "forgotten":
+                await a.forget("d")
+                await network.run_for(60)
+        await network.wait_agreed(within=300)
+        await network.run_for(5)
+        assert await keys_of(c) == await keys_of(d) == (NEW.fingerprint,)
+
+
+async def test_a_paused_member_drops_a_key_that_was_removed_meanwhile(gossip_network):
+    async def program(name):
+        async with open_member(name, join=["a"], keyring=after_use()):
+            await trio.sleep_forever()
+
+    async with gossip_network.programs(program, "a", "b", "c") as (a, _, c):
+        await gossip_network.wait_agreed()
+        with gossip_network.pause("c"):
+            await gossip_network.run_for(60)
+            await a.keys.remove(OLD, leaked=True)
+        await gossip_network.run_for(30)
+        assert await keys_of(c) == (NEW.fingerprint,)
+
+
+async def test_a_key_is_dropped_at_the_end_of_its_grace_period(gossip_network):
+    async with AsyncExitStack() as stack:
+        a, _, c = await start(stack, gossip_network, "abc", after_use)
+        with gossip_network.isolate("c"):
+            await gossip_network.run_for(60)
+            await a.keys.remove(OLD, leaked=False)
+        await gossip_network.run_for(GRACE - 5)
+        assert len(await keys_of(c)) == 2
+        await gossip_network.run_for(30)
+        assert await keys_of(c) == (NEW.fingerprint,)
+
+
+@pytest.mark.parametrize("is_used_again", [False, True])
+async def test_an_outdated_peer_does_not_remove_a_key_that_was_installed_again(
+    gossip_network, is_used_again
+):
+    async with AsyncExitStack() as stack:
+        a, b, _ = await start(stack, gossip_network, "abc", after_use)
+        await a.keys.remove(OLD)
+        with gossip_network.isolate("c"):
+            await gossip_network.run_for(60)
+            await a.keys.install(OLD)
+            if is_used_again:
+                await a.keys.use(OLD)
+                await a.keys.use(NEW)
+        await gossip_network.wait_agreed(within=300)
+        await gossip_network.run_for(30)
+        assert await keys_of(a) == await keys_of(b) == (NEW.fingerprint, OLD.fingerprint)
+
+
+@pytest.mark.parametrize(("make_ring", "most"), [(after_removal, 0), (after_use, 2)])
+async def test_a_healthy_cluster_asks_only_about_a_spare_key_and_only_after_a_full_exchange(
+    gossip_network, make_ring, most
+):
+    async with AsyncExitStack() as stack:
+        members = await start(stack, gossip_network, "ab", make_ring)
+
+        def requests():
+            counters = [each.statistics().engine.counters for each in members]
+            return sum(each.get("key_request_done", 0) for each in counters)
+
+        await gossip_network.run_for(10)
+        before = requests()
+        await gossip_network.run_for(310)  # each member opens one full exchange
+        assert requests() - before <= most

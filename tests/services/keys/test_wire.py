@@ -15,7 +15,9 @@ from trio_gossip.services._keys.wire import (
     KeyOperation,
     KeyPhase,
     KeyRequest,
+    Removal,
     decode_answer_untrusted,
+    decode_removals_untrusted,
     decode_request_untrusted,
     encode_answer,
     encode_request,
@@ -108,6 +110,9 @@ def test_a_malformed_request_is_rejected(at, value):
         [1, "", b"aaaa", 1],
         [1, "", b"aaaa", "\x1b[2J"],
         [1, "", b"aaaa", "", ""],
+        [1, "", b"aaaa", "", bytes(11)],
+        [1, "", b"aaaa", "", bytes(12 * (IDS_MAX + 1))],
+        [1, "", b"aaaa", "", b"", b""],
         [2, "", b"aaaa"],
         [1, "", b""],
         [1, "", b"aaa"],
@@ -120,3 +125,15 @@ def test_a_malformed_request_is_rejected(at, value):
 def test_a_malformed_response_is_rejected(items):
     with pytest.raises(DecodeError):
         decode_answer_untrusted(dumps(items))
+
+
+def test_removals_travel_in_whole_seconds_and_only_on_request():
+    removals = [Removal(b"bbbb", 0.1, None), Removal(b"cccc", float("inf"), 1.5)]
+    response = encode_answer("", (b"aaaa",), "", removals)
+    assert response.hex().endswith("6262626200000001ffffffff" + "63636363fffffffe00000002")
+    assert decode_removals_untrusted(response) == [
+        Removal(b"bbbb", 1, None),
+        Removal(b"cccc", 2**32 - 2, 2),
+    ]
+    assert decode_removals_untrusted(encode_answer("", (b"aaaa",), "", [])) == []
+    assert decode_removals_untrusted(encode_answer("", (b"aaaa",))) is None

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import math
+import struct
 from enum import IntEnum
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import attrs
 from cbor2 import dumps
@@ -13,6 +15,9 @@ from trio_gossip.codec import DecodeError
 from trio_gossip.codec._native.cbor import load_arrays_untrusted
 from trio_gossip.codec._native.fields import data, flag, text, uint64
 from trio_gossip.services._keys.report import KeyAnswer
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 KEYS_VERSION: Final = 1
 """Format version, the first item of each request and response. Other versions are refused."""
@@ -29,6 +34,9 @@ ERROR_TEXT_MAX: Final = 200
 """Maximum number of characters in a response's error message. The sender truncates a longer
 message, and a receiver treats a response with a longer message as malformed.
 """
+
+_REMOVAL: Final = struct.Struct(f">{KEY_ID_BYTES}sII")
+_UNKNOWN_AGE: Final = 0xFFFF_FFFF
 
 
 class KeyOperation(IntEnum):
@@ -63,7 +71,8 @@ class KeyRequest:
         change: A random ID of the change. A lease is bound to this ID and to the coordinator.
         key_id: The ID of the affected key. Empty for a listing.
         secret: The key material. It is present only in the ``DO`` phase of an install.
-        leaked: Whether to remove the key without a grace period.
+        leaked: Whether to remove the key without a grace period. In a listing, whether the response
+            is to name the removed keys.
     """
 
     operation: KeyOperation
@@ -72,6 +81,21 @@ class KeyRequest:
     key_id: bytes = b""
     secret: bytes = attrs.field(default=b"", repr=False)
     leaked: bool = False
+
+
+@attrs.frozen
+class Removal:
+    """A key that a member has removed.
+
+    Attributes:
+        key_id: The key's ID.
+        grace: The seconds that remain of its grace period.
+        age: The seconds since the removal, or None if the member does not know them.
+    """
+
+    key_id: bytes
+    grace: float
+    age: float | None
 
 
 def encode_request(request: KeyRequest) -> bytes:
@@ -121,10 +145,28 @@ def decode_request_untrusted(payload: bytes) -> KeyRequest:
     return request
 
 
-def encode_answer(error: str, ids: tuple[bytes, ...], warning: str = "") -> bytes:
-    """Encode a response. An empty ``error`` means success."""
-    more = [_printable(warning)] if warning else []
+def encode_answer(
+    error: str, ids: tuple[bytes, ...], warning: str = "", removals: Sequence[Removal] | None = None
+) -> bytes:
+    """Encode a response. An empty ``error`` means success.
+
+    Pass ``removals`` only if the request has asked for them, because 0.19 rejects them.
+    """
+    more: list[str | bytes] = []
+    if removals is not None:
+        more = [_printable(warning), b"".join(map(_pack_removal, removals[-IDS_MAX:]))]
+    elif warning:
+        more = [_printable(warning)]
     return dumps([KEYS_VERSION, _printable(error), b"".join(ids[:IDS_MAX]), *more])
+
+
+def _pack_removal(removal: Removal) -> bytes:
+    age = _UNKNOWN_AGE if removal.age is None else _whole_seconds(removal.age)
+    return _REMOVAL.pack(removal.key_id, _whole_seconds(removal.grace), age)
+
+
+def _whole_seconds(seconds: float) -> int:
+    return math.ceil(min(seconds, _UNKNOWN_AGE - 1))  # a grace period may be infinite
 
 
 def _printable(message: str) -> str:
@@ -137,7 +179,7 @@ def decode_answer_untrusted(payload: bytes) -> KeyAnswer:
     Raises:
         DecodeError: The payload is not a valid response.
     """
-    _version, raw_error, raw_ids, *optional = _items(payload, 3, 4)
+    _version, raw_error, raw_ids, *optional = _items(payload, 3, 4, 5)
     error = text(raw_error, ERROR_TEXT_MAX)
     ids = data(raw_ids, IDS_MAX * KEY_ID_BYTES)
     if not ids or len(ids) % KEY_ID_BYTES:  # every member has at least its primary key
@@ -145,7 +187,29 @@ def decode_answer_untrusted(payload: bytes) -> KeyAnswer:
     starts = range(0, len(ids), KEY_ID_BYTES)
     keys = tuple(ids[at : at + KEY_ID_BYTES].hex() for at in starts)
     warning = text(optional[0], ERROR_TEXT_MAX) if optional else ""
+    _removals_in(optional[1:])  # a response is valid only as a whole
     return KeyAnswer(ok=not error, error=error, keys=keys, warning=warning)
+
+
+def decode_removals_untrusted(payload: bytes) -> list[Removal] | None:
+    """Decode the removals in a response, or return None if it has no such item.
+
+    Raises:
+        DecodeError: The item is malformed.
+    """
+    return _removals_in(_items(payload, 3, 4, 5)[4:])
+
+
+def _removals_in(optional: list[object]) -> list[Removal] | None:
+    if not optional:
+        return None
+    packed = data(optional[0], IDS_MAX * _REMOVAL.size)
+    if len(packed) % _REMOVAL.size:
+        raise DecodeError("field")
+    return [
+        Removal(key_id, grace, None if age == _UNKNOWN_AGE else age)
+        for key_id, grace, age in _REMOVAL.iter_unpack(packed)
+    ]
 
 
 def _items(payload: bytes, *counts: int) -> list[object]:
