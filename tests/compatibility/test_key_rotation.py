@@ -7,13 +7,16 @@ import pytest
 from tests.compatibility.test_features_of_two_versions import member
 from tests.compatibility.versions import unpack
 from tests.project.files import ROOT
+from tests.tiers import first_in_ci
 from trio_gossip_transports import Key, Keyring
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
 OLD, NEW = Key(b"o" * 32), Key(b"n" * 32)
 
-in_each_direction = pytest.mark.parametrize("names", [("old", "new"), ("new", "old")], ids="-".join)
+in_each_direction = pytest.mark.parametrize(
+    "names", first_in_ci(1, [("new", "old"), ("old", "new")]), ids="-".join
+)
 
 
 @pytest.fixture(scope="module")
@@ -58,7 +61,7 @@ def test_an_absent_member_fetches_the_new_key_until_the_grace_period_is_ended(st
 
 
 @in_each_direction
-def test_a_member_that_was_stopped_after_the_switch_drops_the_removed_key(start, names):
+def test_a_member_that_was_stopped_after_the_switch_drops_the_removed_key(start, names, tmp_path):
     returning, peer = names
     keyring = Keyring([OLD, NEW])
     keyring.use(NEW)
@@ -66,13 +69,15 @@ def test_a_member_that_was_stopped_after_the_switch_drops_the_removed_key(start,
     returned("meet", peer)
     returned("wait_for_one_key")
     assert returned("list_keys") == {name: [NEW.fingerprint] for name in names}
+    if returning == "new":  # its peer only lacks the key, and may be a newcomer
+        assert Keyring.load(tmp_path / "new.keys").snapshot.unconfirmed == (OLD.id,)
 
 
 @pytest.mark.parametrize(
     "keys",
     [
-        pytest.param({"old": [OLD], "new": [OLD, NEW]}, id="first"),
-        pytest.param({"new": [OLD, NEW], "old": [NEW, OLD]}, id="second"),
+        pytest.param({"old": [OLD], "new": [OLD, NEW]}, id="first", marks=pytest.mark.slow),
+        pytest.param({"new": [OLD, NEW], "old": [NEW, OLD]}, id="second", marks=pytest.mark.slow),
         pytest.param({"new": [NEW, OLD], "old": [NEW]}, id="third"),
     ],
 )

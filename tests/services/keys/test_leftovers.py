@@ -29,6 +29,12 @@ def after_removal(grace=0.0):
     return keyring
 
 
+def after_fetching():
+    keyring = Keyring([OLD], grace=0.0)
+    keyring.replace([NEW])
+    return keyring
+
+
 async def keys_of(member):
     report = await member.keys.list()
     return report.answers[member.local.name].keys
@@ -64,6 +70,7 @@ async def test_a_key_that_was_removed_meanwhile_admits_nobody(gossip_network, is
     [
         pytest.param(after_use, lambda: ring(NEW, OLD), id="not removed yet"),
         pytest.param(after_use, lambda: ring(NEW), id="the peer has never had it"),
+        pytest.param(after_use, after_fetching, id="the peer has only fetched its keys"),
         pytest.param(after_use, lambda: after_removal(GRACE), id="in its grace period"),
         pytest.param(lambda: ring(OLD, NEW), lambda: ring(OLD), id="still being installed"),
         pytest.param(lambda: ring(NEW, OLD), after_removal, id="put back by a deployment"),
@@ -143,6 +150,17 @@ async def test_an_outdated_peer_does_not_remove_a_key_that_was_installed_again(
         await gossip_network.wait_agreed(within=300)
         await gossip_network.run_for(30)
         assert await keys_of(a) == await keys_of(b) == (NEW.fingerprint, OLD.fingerprint)
+
+
+async def test_a_restarted_outdated_peer_does_not_remove_a_key_that_was_used_again(gossip_network):
+    async with AsyncExitStack() as stack:
+        a, b = await start(stack, gossip_network, "ab", after_removal)
+        await a.keys.install(OLD)
+        await a.keys.use(OLD)
+        await a.keys.use(NEW)
+        async with gossip_network.cluster("c", join="a", keyring=after_removal()):
+            await gossip_network.run_for(10)
+            assert await keys_of(a) == await keys_of(b) == (NEW.fingerprint, OLD.fingerprint)
 
 
 @pytest.mark.parametrize(("make_ring", "most"), [(after_removal, 0), (after_use, 2)])

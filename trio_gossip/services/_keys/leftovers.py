@@ -6,7 +6,7 @@ peers for their removals: when one appears, after an accusation, and after a ful
 exchange, which can be the only sign of an absence during which the peers have forgotten it.
 
 A peer must name the key as removed, with no grace left. That it lacks the key proves nothing,
-because it may never have been given it.
+because it may never have been given it. Only a peer of 0.19 cannot say more.
 """
 
 from __future__ import annotations
@@ -79,6 +79,9 @@ class Leftovers:
         self._superseded: Callable[[], set[bytes]] = getattr(store, "superseded", set[bytes])
         self._removed: Callable[[], dict[bytes, float]] = getattr(
             store, "removed", dict[bytes, float]
+        )
+        self._give_up: Callable[[bytes], None] = getattr(
+            store, "give_up", partial(store.remove, leaked=True)
         )
         self._superseded_at_start = self._superseded()
         self._first_contact = math.inf
@@ -175,7 +178,8 @@ class Leftovers:
         except DecodeError:
             return
         if removals is None:
-            removals = self._infer_removals(keys)
+            self._give_up_lacking(keys)
+            return
         graces: list[float] = []
         for removal in removals:
             removed_at = None if removal.age is None else asked_at - removal.age
@@ -190,21 +194,25 @@ class Leftovers:
         if graces:
             self._plan(peer, min(graces))
 
-    def _infer_removals(self, keys: tuple[str, ...]) -> list[Removal]:
-        """Apply the rule of 0.19 to the keys of such a peer, which names no removals."""
+    def _give_up_lacking(self, keys: tuple[str, ...]) -> None:
+        """Apply the rule of 0.19 to the keys of such a peer, which names no removals.
+
+        The peer may never have had the key, so no other member is told of a removal.
+        """
         if keys[0] != self._store.ids()[0].hex():
-            return []  # one of the two is at another step, and may still need the key
-        lacking = [key_id for key_id in self._superseded_at_start if key_id.hex() not in keys]
-        return [Removal(key_id, grace=0.0, age=None) for key_id in sorted(lacking)]
+            return  # one of the two is at another step, and may still need the key
+        for key_id in sorted(self._superseded_at_start & self._superseded()):
+            if key_id.hex() not in keys and key_id not in self._installed_again:
+                self._give_up(key_id)
+                self._changed()
 
     def _has_missed(self, key_id: bytes, removed_at: float | None) -> bool:
         """Return whether a peer's removal applies here, where the key may have been added again."""
         if key_id not in self._store.ids()[1:]:
             return False
-        is_superseded = key_id in self._superseded()
-        if removed_at is None:  # the peer has restarted since
-            return is_superseded
-        if is_superseded and key_id not in self._installed_again:
+        if key_id in self._superseded() and key_id not in self._installed_again:
             return True  # no times are compared, since the clock stops while a host is suspended
+        if removed_at is None:  # the peer has restarted since
+            return False
         # A key from the start may have been put back by a deployment.
         return removed_at > self._changed_at.get(key_id, self._first_contact)
