@@ -1,6 +1,7 @@
 """A member without keys is private, and refuses to start where that cannot work."""
 
 import socket
+import sys
 
 import pytest
 import trio
@@ -9,11 +10,13 @@ from tests.bootstrap.options import QUICK
 from tests.cli.certificate_files import CA, issued
 from tests.compatibility.mixed import PATIENCE
 from tests.drivers import driver_of
-from trio_gossip import ConfigError, JoinError, Key, KeyChangeError, Keyring, open_member
+from trio_gossip import Address, ConfigError, JoinError, Key, KeyChangeError, Keyring, open_member
 from trio_gossip._bootstrap import first_join
 from trio_gossip._bootstrap.snapshot_format import HEAD
 from trio_gossip._control import locations, user_key
+from trio_gossip._model.events import Reason
 from trio_gossip._runtime.exposure import is_loopback
+from trio_gossip.codec.messages import Alive
 from trio_gossip_transports._sockets import advertise
 
 pytestmark = pytest.mark.sockets
@@ -31,6 +34,7 @@ def become_user(monkeypatch, tmp_path):
         monkeypatch.setattr(locations, "SHARED", (str(tmp_path / name),))
         monkeypatch.setenv("LOCALAPPDATA", str(tmp_path / name))
 
+    monkeypatch.setattr(user_key, "RESTORE_SECONDS", 0.005)  # a start waits if its key is new
     become("first")
     return become
 
@@ -195,8 +199,7 @@ async def test_a_rotation_of_the_users_key_is_refused_with_the_cure():
 
 
 @pytest.mark.long
-async def test_a_member_that_starts_during_a_logout_admits_later_ones(become_user, monkeypatch):
-    monkeypatch.setattr(user_key, "RESTORE_SECONDS", 0.01)
+async def test_a_member_that_starts_during_a_logout_admits_later_ones(become_user):
     older = user_key.UserKey.load()
     (older.folders[0] / "user.key").unlink()
     async with member("a") as a:
@@ -205,6 +208,15 @@ async def test_a_member_that_starts_during_a_logout_admits_later_ones(become_use
             while keyring.secrets() != (older.traffic_key,):
                 older.restore()
                 await trio.sleep(0.01)
+        async with member("b", join=[a.local.address]) as b:
+            assert names(b) == ["a", "b"]
+
+
+@pytest.mark.long
+async def test_a_member_that_starts_while_the_key_is_missing_joins(become_user, monkeypatch):
+    monkeypatch.setattr(user_key, "RESTORE_SECONDS", 1.0)
+    async with member("a") as a:
+        (user_key.UserKey.load().folders[0] / "user.key").unlink()
         async with member("b", join=[a.local.address]) as b:
             assert names(b) == ["a", "b"]
 
@@ -245,12 +257,59 @@ async def test_other_members_advertise_the_address_of_their_host(advertised, arg
     assert await advertised(**arguments) == OWN
 
 
+async def test_a_host_with_only_ipv6_advertises_that_loopback(advertised, monkeypatch):
+    routes = {socket.AF_INET6: "2001:db8::7"}
+    monkeypatch.setattr(advertise, "_source_towards", lambda _, family: routes.get(family))
+    try:
+        socket.create_server(("::1", 0), family=socket.AF_INET6).close()
+    except OSError:
+        pytest.skip("this host has no IPv6")
+    assert await advertised("[::]:0") == "::1"
+
+
 async def test_members_with_the_users_key_join_quietly_without_a_network(monkeypatch, caplog):
     monkeypatch.setattr(advertise, "_source_towards", lambda *_: None)
     monkeypatch.setattr(advertise, "_on_interfaces", lambda _: iter(()))
     async with member("a", "0.0.0.0:0") as a, member("b", "0.0.0.0:0", join=[a.local.address]) as b:
         assert [is_loopback(each.address) for each in b.members()] == [True, True]
     assert caplog.messages == []
+
+
+@pytest.mark.long
+@pytest.mark.skipif(sys.platform != "linux", reason="needs a second loopback address")
+async def test_a_member_succeeds_a_killed_one_that_advertised_another_of_its_addresses():
+    async with (
+        member("a") as a,
+        member("c", join=[a.local.address]) as c,
+        member("b", "0.0.0.0:0") as b,
+    ):
+        # Only the entry of the killed process is left, and b acks the probes of its address.
+        address = b.local.address._replace(host="127.0.0.2")
+        killed = Alive(b.local.incarnation - 5, "b", address, b"", b.local.versions, life=1)
+        for peer in (a, c):
+            engine = driver_of(peer).engine
+            engine._components.claims.accept(killed, Reason.ANNOUNCED)
+        await b.join([a.local.address])
+        with trio.fail_after(PATIENCE):
+            for peer in (a, c):
+                while b.local.address not in [each.address for each in peer.members()]:
+                    await trio.sleep(0.01)
+        assert names(b) == ["a", "b", "c"]
+
+
+async def test_the_name_of_a_live_member_of_this_host_stays_taken():
+    async with member("a") as a, member("b", "0.0.0.0:0", join=[a.local.address]):
+        text = await error_of(JoinError, "b", bind="0.0.0.0:0", join=[a.local.address])
+    assert "the name b is taken" in text
+
+
+@pytest.mark.parametrize(("host", "is_warned"), [(OWN, False), (ELSEWHERE, True)])
+async def test_only_a_seed_on_another_host_is_warned_of_loopback(
+    advertised, caplog, host, is_warned
+):
+    async with member("a", "0.0.0.0:0") as a:
+        a._joiner._own_address.warn_of_loopback([Address(host, 7946)])
+    assert ("give it a keyring" in caplog.text) == is_warned
 
 
 # -- options that point to other hosts -------------------------------------------------
