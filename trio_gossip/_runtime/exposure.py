@@ -51,3 +51,14 @@ def _parsed(address: Address) -> ipaddress.IPv4Address | ipaddress.IPv6Address |
         return ipaddress.ip_address(canonical_host(address.host.partition("%")[0]))
     except ValueError:
         return None
+
+
+def is_alias(transport: Transport, advertised: Address, address: Address) -> bool:
+    """Return whether a member that advertises loopback also listens at another address.
+
+    All its peers are on its host, so that address means the same to them.
+    """
+    locator = transport.locator
+    if locator is None or not is_loopback(advertised):
+        return False
+    return address.port == transport.local_address.port and locator.is_own(address.host)

@@ -17,18 +17,6 @@ if TYPE_CHECKING:
     from trio_gossip._model.addresses import Address
     from trio_gossip._runtime.driver import Driver
     from trio_gossip.services._finding.peers import Peers
-    from trio_gossip.transport import Transport
-
-
-def is_alias(transport: Transport, advertised: Address, address: Address) -> bool:
-    """Return whether a member that advertises loopback also listens at another address.
-
-    All its peers are on its host, so that address means the same to them.
-    """
-    locator = transport.locator
-    if locator is None or not is_loopback(advertised):
-        return False
-    return address.port == transport.local_address.port and locator.is_own(address.host)
 
 
 class OwnAddress:
