@@ -41,7 +41,8 @@ class RoundTrips:
 
     def __init__(self, config: Config) -> None:
         self._floor = config.rto_floor
-        self._ceil = config.rto_ceil
+        # memberlist's detector ignores rto_ceil, and waits for an ack until its next probe.
+        self._ceil = config.probe_interval if config.detector == "memberlist" else config.rto_ceil
         self._window: deque[float] = deque()
         self._sorted: list[float] = []
         """The samples of the window, in ascending order."""
