@@ -35,6 +35,11 @@ def compress(data: bytes) -> bytes:
     if last:
         put(last, b"")
     codes.append((END, width))
+    return pack(codes)
+
+
+def pack(codes: list[tuple[int, int]]) -> bytes:
+    """Join codes, each of which is given with its width in bits."""
     bits = bit_count = 0
     out = bytearray()
     for code, size in codes:

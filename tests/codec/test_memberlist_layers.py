@@ -1,10 +1,11 @@
 """The layers around a memberlist message: compounds and compression."""
 
+import random
 import tracemalloc
 
 import pytest
 
-from tests.codec.lzw import compress, compressed
+from tests.codec.lzw import CLEAR, END, compress, compressed, pack
 from trio_gossip.codec import DecodeError
 from trio_gossip.codec._memberlist import MemberlistCodec
 from trio_gossip.codec._memberlist.codec import COMPOUND, PACKED_BYTES_MAX, USER
@@ -106,3 +107,33 @@ def test_data_without_clear_codes_does_not_grow_a_full_code_table():
     finally:
         tracemalloc.stop()
     assert held < 10 * len(literals)
+
+
+def widths(codes):
+    """Pair each code after a clear code with the width at which a decoder reads it."""
+    return [(code, min((257 + at).bit_length(), 12)) for at, code in enumerate(codes)]
+
+
+def test_a_full_code_table_serves_its_last_entry_until_a_clear_code():
+    literals = random.Random(1).randbytes(4200)
+    last_entry = literals[4095 - 258 :][:2]
+    packed = pack(widths([*literals, 4095, CLEAR]) + widths([*b"ab", 258, END]))
+    assert expand(packed, 5000) == literals + last_entry + b"abab"
+
+
+@pytest.mark.parametrize("count", [0, 1, 254, 255, 256, 766, 767, 768, 1790, 1791, 1792])
+def test_a_clear_code_may_come_at_any_width(count):
+    literals = random.Random(count).randbytes(count)
+    packed = pack(widths([*literals, CLEAR]) + widths([*b"ab", 258, END]))
+    assert expand(packed, 5000) == literals + b"abab"
+
+
+def test_a_code_beyond_the_next_entry_is_rejected():
+    assert expand(pack(widths([*b"ab", 259, END])), 100) == b"abbb"
+    with pytest.raises(DecodeError, match="compression"):
+        expand(pack(widths([*b"ab", 260, END])), 100)
+
+
+def test_long_entries_are_rebuilt_from_several_tails():
+    plain = b"\xffab" * 25_000  # entries grow beyond 200 bytes, and each is used much later
+    assert expand(compress(plain), len(plain)) == plain
