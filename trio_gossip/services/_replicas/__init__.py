@@ -4,6 +4,7 @@
 ``loading.py`` decides whether a member that has obtained no snapshot may start without one.
 ``repairs.py`` decides when a holder exchanges snapshots, with whom, and what it announces.
 ``saving.py`` decides when a member saves the state in its store, and what that replaces.
+``backlog.py`` has the queues of a replica on memberlist's wire, and the states that it may skip.
 
 Terms:
 

@@ -1,0 +1,78 @@
+"""The application's state, which follows the table in a push/pull on memberlist's wire.
+
+A Go member calls its ``Delegate.LocalState`` in each exchange. A turn cannot call the program, so
+here an exchange asks the state's owner for a snapshot, and goes on in the turn that supplies one.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Final, Protocol
+
+from trio_gossip._model.config.validation import MEMBERLIST_MESSAGE_BYTES
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from trio_gossip.engine._streams.exchanges import Exchange, Streams
+
+ARRIVING_STATES: Final = 4
+"""Maximum bytes of application state that incoming exchanges may announce at a time, as a multiple
+of the largest state. An exchange that exceeds the limit is refused as busy.
+"""
+
+
+class StateOwner(Protocol):
+    """The replica that has the state. It is called within a turn, so it must not take one."""
+
+    @property
+    def is_loaded(self) -> bool:
+        """Return whether the state is complete enough to end the loading of a peer."""
+        ...
+
+    def request_snapshot(self) -> None:
+        """Have ``Engine.supply_state`` called soon."""
+        ...
+
+    def why_no_room(self) -> str | None:
+        """Return why a peer's state would be lost here, or None if it would be merged."""
+        ...
+
+    def take_state(self, state: bytes) -> None:
+        """Queue a peer's state, which is not empty, for merging."""
+        ...
+
+
+class UserState:
+    """The exchanges that wait for a snapshot, and the budget for the states of peers."""
+
+    def __init__(self, streams: Streams, owner: StateOwner) -> None:
+        self.owner = owner
+        self._streams = streams
+        self._waiting: list[tuple[Exchange, Callable[[bytes], None]]] = []
+        self._reserved = 0
+
+    def await_snapshot(self, exchange: Exchange, send: Callable[[bytes], None]) -> None:
+        """Call ``send`` with the state for this exchange, unless the exchange ends first."""
+        if exchange.accepted and not self.owner.is_loaded:
+            send(b"")  # a part of the state must not end the loading of the peer that asks
+            return
+        self._waiting.append((exchange, send))
+        self.owner.request_snapshot()
+
+    def supply(self, snapshot: bytes) -> None:
+        """Continue the exchanges that wait."""
+        waiting, self._waiting = self._waiting, []
+        for exchange, send in waiting:
+            self._streams.proceed(exchange, partial(send, snapshot))
+
+    def reserve(self, size: int) -> bool:
+        """Reserve memory for a state that a peer has announced, or return False."""
+        if self._reserved + size > ARRIVING_STATES * MEMBERLIST_MESSAGE_BYTES:
+            return False
+        self._reserved += size
+        return True
+
+    def release(self, size: int) -> None:
+        """Return what :meth:`reserve` has granted."""
+        self._reserved -= size
