@@ -20,6 +20,8 @@ _CLEAR: Final = 256
 _END: Final = 257
 _WIDTH_MIN: Final = 9
 _WIDTH_MAX: Final = 12
+"""Maximum number of bits in a code. Codes stay this wide until a clear code."""
+
 _CODES_MAX: Final = 1 << _WIDTH_MAX
 """Maximum number of entries in the code table, including the literals and the control codes. A full
 table stays as it is until a clear code.
