@@ -61,8 +61,10 @@ async def test_the_member_on_the_default_port_finds_members_on_fallback_ports(a,
         assert {member.name for member in b.members()} == {"a", "b"}
 
 
+@pytest.mark.long
 async def test_an_encrypted_member_starts_alone_beside_an_unencrypted_one(a, caplog):
-    async with open_member("b", HERE, cluster="shop", keyring=Keyring([Key.generate()])) as b:
+    keyring = Keyring([Key.generate()])
+    async with open_member("b", HERE, cluster="shop", keyring=keyring, start_timeout=2) as b:
         assert [member.name for member in b.members()] == ["b"]
     assert "found no other member of this cluster on this host" in caplog.text
 

@@ -180,7 +180,10 @@ async def test_a_rejected_start_does_not_wait_for_a_silent_seed():
 async def test_a_rejection_that_arrives_during_the_wait_fails_the_start(monkeypatch):
     monkeypatch.setattr(first_join, "JOIN_SECONDS", 0)
     async with member("a", plain=True) as a:
-        assert "plain=True" in await error_of(JoinError, join=[a.local.address])
+        # Without a start_timeout, only the rejection can end the wait.
+        with trio.fail_after(PATIENCE):
+            text = await error_of(JoinError, join=[a.local.address], start_timeout=None)
+        assert "plain=True" in text
 
 
 async def test_one_seed_that_rejects_the_key_does_not_stop_a_member_that_has_joined():

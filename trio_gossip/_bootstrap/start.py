@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from trio_gossip._bootstrap.first_join import first_join
-from trio_gossip._bootstrap.protection import check_accepted, check_join_accepted
+from trio_gossip._bootstrap.protection import check_accepted, check_join_accepted, fatal_rejection
 from trio_gossip._model.errors import ClusterStoppedError, ConfigError, GossipError
 from trio_gossip._util.logs import get_logger
 
@@ -77,6 +77,18 @@ async def _first_lease(member: Cluster[Any]) -> None:
             await member.wait_ready()
 
 
+async def _wait_for_keys(member: Cluster[Any], plan: MemberPlan) -> None:
+    """Wait until the member has its keys or is alone, or until its start is bound to fail."""
+    features = member._driver.features
+    readiness = features.readiness
+
+    def is_rejected() -> bool:
+        # While the join is under way, another seed may still accept the member.
+        return not readiness.first_join.is_under_way and fatal_rejection(member, plan) is not None
+
+    await readiness.wait_while(lambda: features.key_gate.is_awaited and not is_rejected())
+
+
 async def wait_for_start(member: Cluster[Any], plan: MemberPlan, seconds: float) -> None:
     """Join the cluster, and wait at most ``seconds`` until the member has its keys or is the first.
 
@@ -96,7 +108,7 @@ async def wait_for_start(member: Cluster[Any], plan: MemberPlan, seconds: float)
         )
         await check_accepted(member, plan)  # now, so that a silent seed does not delay the error
         await _first_lease(member)
-        await features.key_gate.wait()
+        await _wait_for_keys(member, plan)
     refusals.end_start()
     check_join_accepted(member, plan)  # a slow seed may have rejected this member since
 

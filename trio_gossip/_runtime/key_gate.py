@@ -93,12 +93,14 @@ class KeyGate:
         if arrival.is_readable and not was_readable:
             self._opened()
 
+    @property
+    def is_awaited(self) -> bool:
+        """Whether the member still lacks its keys, may have a cluster, and is not leaving."""
+        return self.arrival.is_awaited and Hold.LEAVING not in self._readiness
+
     async def wait(self) -> None:
         """Wait until the member has its cluster's keys, has found that it is alone, or leaves."""
-        readiness = self._readiness
-        await readiness.wait_while(
-            lambda: self.arrival.is_awaited and Hold.LEAVING not in readiness
-        )
+        await self._readiness.wait_while(lambda: self.is_awaited)
 
     def check(self) -> None:
         """Raise PeerUnreachableError if reads are refused. Any thread may call this."""
