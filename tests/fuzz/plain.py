@@ -13,15 +13,16 @@ from trio_gossip._control.wire import FRAME_BYTES_MAX as CONTROL_BYTES_MAX
 from trio_gossip._control.wire import ControlWireError, Frames, rows_of, tree_from
 from trio_gossip._model.addresses import Address, parse_address
 from trio_gossip._model.config.settings import Config
+from trio_gossip._model.config.validation import MEMBERLIST_MESSAGE_BYTES as GO_BYTES_MAX
 from trio_gossip._model.failures import DialFailure
 from trio_gossip._model.members import VERSIONS_DEFAULT
 from trio_gossip.codec import DecodeError, NativeCodec
 from trio_gossip.codec._beacon import Beacon, Kinship, parse_response_untrusted, respond_untrusted
 from trio_gossip.codec._memberlist import MemberlistCodec
 from trio_gossip.codec._memberlist.codec import PACKET_PARTS_MAX
-from trio_gossip.codec._memberlist.streams import VALUE_BYTES_MAX
+from trio_gossip.codec._memberlist.streams import VALUE_BYTES_MAX, StreamReader
 from trio_gossip.codec._native.frames import FRAME_BYTES_MAX, FRAMES_PER_FEED_MAX, frame_header
-from trio_gossip.codec.messages import Alive, Unknown
+from trio_gossip.codec.messages import Alive, MessageOpen, SyncEnd, Unknown
 from trio_gossip.engine import (
     CloseExchange,
     Complete,
@@ -85,16 +86,23 @@ def frames(data):
 
 def go_members(data):
     """Decode memberlist's wire format, both as packets and as chunks of a stream."""
-    decoder = GO_CODEC.stream_decoder(accepted=True)
+    # A member without a replica skips the application's state, and one with a replica keeps it.
+    decoders = GO_CODEC.stream_decoder(accepted=True), StreamReader("me", state_max=GO_BYTES_MAX)
     for op, chunk in read_steps(data):
+        decoder = decoders[op >> 1 & 1]
         try:
             if op % 2 == 0:
                 messages = timed(GO_CODEC.unpack_untrusted, chunk)
                 assert len(messages) <= PACKET_PARTS_MAX
             else:
-                timed(decoder.feed_untrusted, chunk)
+                frames = timed(decoder.feed_untrusted, chunk)
                 while decoder.is_behind:
-                    timed(decoder.feed_untrusted, b"")
+                    frames += timed(decoder.feed_untrusted, b"")
+                for frame in frames:  # nothing is kept that the budget has not been told of
+                    if isinstance(frame, SyncEnd):
+                        assert len(frame.state) == decoder.announced <= GO_BYTES_MAX
+                    elif isinstance(frame, MessageOpen):
+                        assert frame.size == decoder.announced
         except DecodeError:
             continue
         assert decoder.buffered <= 2 * VALUE_BYTES_MAX

@@ -330,6 +330,8 @@ def memberlist_streams(data):
         us.feed(sealed)
         if isinstance(us.error, PlainStreamError):
             return  # the rest of the stream bypasses the sealer
+        if sealer.buffered > 300:  # past the label, the frame stays within what it would reserve
+            assert sealer.buffered < 5 + sealer.announced <= MEMBERLIST_BYTES_MAX + 64
         if sealer.can_seal and which & 1:
             sealer.seal(chunk)
     assert len(sealer._buffer) <= MEMBERLIST_BYTES_MAX + 64

@@ -12,6 +12,7 @@ import json
 
 from cbor2 import CBORTag, dumps
 
+from tests.codec.lzw import compressed
 from tests.fuzz import rpc
 from tests.fuzz.expiring import expiring_seeds
 from tests.fuzz.hints import hint_seeds
@@ -31,6 +32,7 @@ from trio_gossip._model.addresses import Address
 from trio_gossip._model.members import VERSIONS_DEFAULT
 from trio_gossip.codec import messages as wire
 from trio_gossip.codec._beacon import Beacon, Kinship, encode_query, respond_untrusted
+from trio_gossip.codec._memberlist.streams import write_frame
 from trio_gossip.services._keys.wire import encode_answer
 from trio_gossip.services._serf.wire import KEY_RESPONSE, write_map
 from trio_gossip_transports._encrypted.sealing.memberlist_cipher import label_header
@@ -106,6 +108,12 @@ def _go_members():
     for op, kind in enumerate(("packets", "streams")):
         for number, data in enumerate(captured[kind].values()):
             yield f"{kind}{number:02}", step(op, bytes.fromhex(data))
+    for size in (5, 20 << 20, (20 << 20) + 1):
+        message = write_frame(wire.MessageOpen("", "", size)) + b"bytes"
+        state = write_frame(wire.SyncOpen("", A, False, state_size=size)) + b"state"
+        for name, data in (("message", message), ("state", state)):
+            yield f"{name}{size}", step(1, data) + step(3, data)
+            yield f"compressed_{name}{size}", step(1, compressed(data)) + step(3, compressed(data))
 
 
 def _serf_members():
@@ -278,6 +286,8 @@ def _memberlist_streams():
     for key in range(3):
         yield f"key{key}", b"\x05" + step(1 | (key | 4) << 2, frame)
     yield "length", b"\x05" + step(2 | 0xD0, frame)
+    for size in (20 << 20, 32 << 20, 33 << 20):
+        yield f"large{size}", b"\x05" + step(0, b"\x0a" + size.to_bytes(4, "big")) + step(1, frame)
     yield "label", b"\x01" + step(0, label_header(LABEL)[:3]) + step(0, label_header(LABEL)[3:])
     yield "other", b"\x01" + step(0, label_header(b"other"))
     yield "plain", b"\x07" + step(0, b"\x08\x81") + step(0, b"more")

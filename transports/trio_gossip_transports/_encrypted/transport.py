@@ -15,6 +15,7 @@ import trio
 from trio_gossip._model.booleans import as_boolean
 from trio_gossip._model.failures import DialFailure
 from trio_gossip._util.exports import exported_from
+from trio_gossip._util.frame_budget import FrameBudget
 from trio_gossip._util.logs import get_logger
 from trio_gossip._util.throttle import LogThrottle
 from trio_gossip.transport import (
@@ -25,6 +26,7 @@ from trio_gossip.transport import (
     abort_stream,
     nothing,
 )
+from trio_gossip_transports._encrypted.large_frames import BUDGET_BYTES, LargeFrameGate
 from trio_gossip_transports._encrypted.sealing.base import Trouble
 from trio_gossip_transports._encrypted.sealing.memberlist import MemberlistSealer
 from trio_gossip_transports._encrypted.sealing.memberlist_cipher import label_header
@@ -166,6 +168,7 @@ class EncryptedTransport(TransportWrapper[EncryptedStatistics]):
                 f"a packet limit of {inner.packet_limit} leaves no room for encryption"
             )
         self._stream_counts = Counter[str]()
+        self._budget = FrameBudget(BUDGET_BYTES)
         self._throttle = LogThrottle(LOG_INTERVAL_SECONDS)
 
     @property
@@ -320,14 +323,22 @@ class EncryptedTransport(TransportWrapper[EncryptedStatistics]):
             return accepted and self.accept_plain
 
         sealer: StreamSealer | MemberlistStreamSealer
+        gate = None
         if self._is_native:
             sealer = StreamSealer(self._keyring, self._label, accepted=accepted)
         else:
             sealer = MemberlistStreamSealer(
                 self._keyring, self._label, accepted=accepted, accepts_plain=accepts_plain()
             )
+            if accepted:
+                gate = LargeFrameGate(self._budget, sealer, on_error)
         return EncryptedStream(
-            inner, sealer, accepts_plain=accepts_plain, on_error=on_error, on_revoked=on_revoked
+            inner,
+            sealer,
+            accepts_plain=accepts_plain,
+            on_error=on_error,
+            on_revoked=on_revoked,
+            gate=gate,
         )
 
     # -- logging and statistics ---------------------------------------------------------
