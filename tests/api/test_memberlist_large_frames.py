@@ -10,7 +10,7 @@ from tests.transports.encrypted_helpers import K1
 from trio_gossip import LocalProtocolError, MessageReceived, open_member
 from trio_gossip._model.addresses import Address
 from trio_gossip.codec._memberlist.streams import write_frame
-from trio_gossip.codec.messages import MessageOpen, SyncOpen
+from trio_gossip.codec.messages import MessageOpen, Record, SyncMembers, SyncOpen
 from trio_gossip_transports import EncryptedTransport, Keyring, MemoryNetwork
 from trio_gossip_transports._encrypted import transport as encrypted
 from trio_gossip_transports._encrypted.large_frames import ARRIVAL_SECONDS
@@ -195,3 +195,47 @@ async def test_messages_over_the_limit_are_logged_once(caplog):
     town = Town(has_key=False)
     async with town.member(1), stalled(town, 3, message(20 * MIB + 1)[:100]):
         assert caplog.text.count("refused a reliable message from 10.0.0.99: over the limit") == 1
+
+
+def push(state):
+    record = Record("go", Address("10.0.0.2", 7946), b"", bytes((1, 5, 2, 0, 0, 0)), 1, 0)
+    opening = SyncOpen("", FIRST, False, count=1, state_size=len(state))
+    return write_frame(opening) + write_frame(SyncMembers([record])) + state
+
+
+@pytest.mark.parametrize("has_key", [False, True])
+async def test_the_largest_replica_is_loaded(has_key):
+    town = Town(has_key, b"label")
+    merged = []
+    async with town.member(1) as one:
+        await one.replicate("r", snapshot=lambda: bytes(20 * MIB - 1), merge=len)
+        async with town.member(2, join=[str(FIRST)]) as two:
+            await two.replicate("r", snapshot=bytes, merge=lambda data: merged.append(len(data)))
+            assert merged == [20 * MIB - 1]
+
+
+@pytest.mark.parametrize(("theirs", "ours"), [(2 * MIB, 1), (1, 2 * MIB)])
+async def test_a_burst_of_large_push_pulls_waits_for_room_and_is_answered(theirs, ours):
+    town = Town(has_key=False)
+    go = town.transport(2)
+    data = push(bytes(theirs))
+    answered = []
+
+    async def exchange():
+        async with await go.open_stream(FIRST) as stream:
+            await stream.send_all(data)
+            answered.append(await stream.receive_some(1))
+            await trio.sleep(1)  # a slow reader keeps the response in the member's memory
+            async for _ in stream:
+                pass
+
+    async with town.member(1, message_bytes_max=max(theirs, ours)) as one:
+        await one.replicate("r", snapshot=lambda: bytes(ours), merge=len)
+        await exchange()
+        async with trio.open_nursery() as nursery:
+            for _ in range(6):
+                nursery.start_soon(exchange)
+            await trio.sleep(0.5)
+            if ours > MIB:
+                assert len(answered) == 1 + 3
+    assert answered == [b"\6"] * 7

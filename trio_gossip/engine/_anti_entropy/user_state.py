@@ -7,19 +7,12 @@ here an exchange asks the state's owner for a snapshot, and goes on in the turn 
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Final, Protocol
-
-from trio_gossip._model.config.validation import MEMBERLIST_MESSAGE_BYTES
+from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from trio_gossip.engine._streams.exchanges import Exchange, Streams
-
-ARRIVING_STATES: Final = 4
-"""Maximum bytes of application state that incoming exchanges may announce at a time, as a multiple
-of the largest state. An exchange that exceeds the limit is refused as busy.
-"""
 
 
 class StateOwner(Protocol):
@@ -44,13 +37,14 @@ class StateOwner(Protocol):
 
 
 class UserState:
-    """The exchanges that wait for a snapshot, and the budget for the states of peers."""
+    """The exchanges that wait for a snapshot."""
 
     def __init__(self, streams: Streams, owner: StateOwner) -> None:
         self.owner = owner
         self._streams = streams
         self._waiting: list[tuple[Exchange, Callable[[bytes], None]]] = []
-        self._reserved = 0
+        self.snapshot_bytes = 0
+        """The size of the latest snapshot, which is the estimate for the next."""
 
     def await_snapshot(self, exchange: Exchange, send: Callable[[bytes], None]) -> None:
         """Call ``send`` with the state for this exchange, unless the exchange ends first."""
@@ -62,17 +56,7 @@ class UserState:
 
     def supply(self, snapshot: bytes) -> None:
         """Continue the exchanges that wait."""
+        self.snapshot_bytes = len(snapshot)
         waiting, self._waiting = self._waiting, []
         for exchange, send in waiting:
             self._streams.proceed(exchange, partial(send, snapshot))
-
-    def reserve(self, size: int) -> bool:
-        """Reserve memory for a state that a peer has announced, or return False."""
-        if self._reserved + size > ARRIVING_STATES * MEMBERLIST_MESSAGE_BYTES:
-            return False
-        self._reserved += size
-        return True
-
-    def release(self, size: int) -> None:
-        """Return what :meth:`reserve` has granted."""
-        self._reserved -= size
