@@ -98,7 +98,7 @@ class MemberlistCipher:
             self._read_keyring()
         return _VERSION + nonce + self._ciphers[0].encrypt(nonce, data, associated)
 
-    def open_untrusted(self, sealed: bytes, associated: bytes) -> bytes | Flaw:
+    def open_untrusted(self, sealed: bytes | memoryview, associated: bytes) -> bytes | Flaw:
         """Return the plaintext, or why decryption failed. Never raises for untrusted input."""
         if self._keyring.snapshot is not self._ring:
             self._read_keyring()
@@ -109,7 +109,7 @@ class MemberlistCipher:
             return Flaw.VERSION
         if version == _PADDED and len(sealed) < SEALED_BYTES + BLOCK_BYTES:
             return Flaw.SHORT
-        nonce = sealed[1 : 1 + _NONCE_BYTES]
+        nonce = bytes(sealed[1 : 1 + _NONCE_BYTES])
         secret = sealed[1 + _NONCE_BYTES :]
         for cipher in self._ciphers:
             try:
