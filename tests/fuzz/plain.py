@@ -36,6 +36,7 @@ from trio_gossip_transports._keyring.keyring import KEYS_MAX, Keyring, KeyringEr
 
 CODEC = NativeCodec()
 GO_CODEC = MemberlistCodec("me", 300)
+GO_CODEC.keep_states(64)  # as with a replica; a longer state is skipped, as without one
 START = 100.0
 MEMBERS_MAX = 8
 PACKET_LIMIT = 1400

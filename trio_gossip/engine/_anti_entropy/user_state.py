@@ -7,56 +7,40 @@ here an exchange asks the state's owner for a snapshot, and goes on in the turn 
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, TypeAlias
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from trio_gossip.engine._streams.exchanges import Exchange, Streams
+    from trio_gossip.engine._turn.state_owner import StateOwner
 
 
-class StateOwner(Protocol):
-    """The replica that has the state. It is called within a turn, so it must not take one."""
-
-    @property
-    def is_loaded(self) -> bool:
-        """Return whether the state is complete enough to end the loading of a peer."""
-        ...
-
-    def request_snapshot(self) -> None:
-        """Have ``Engine.supply_state`` called soon."""
-        ...
-
-    def why_no_room(self) -> str | None:
-        """Return why a peer's state would be lost here, or None if it would be merged."""
-        ...
-
-    def take_state(self, state: bytes) -> None:
-        """Queue a peer's state, which is not empty, for merging."""
-        ...
+SendState: TypeAlias = "Callable[[bytes, bool], None]"
+"""Continues an exchange. It gets the snapshot, and whether that is an outdated one."""
 
 
 class UserState:
-    """The exchanges that wait for a snapshot."""
+    """The exchanges that wait for a snapshot of the state."""
 
     def __init__(self, streams: Streams, owner: StateOwner) -> None:
         self.owner = owner
         self._streams = streams
-        self._waiting: list[tuple[Exchange, Callable[[bytes], None]]] = []
+        self._waiting: list[tuple[Exchange, SendState]] = []
         self.snapshot_bytes = 0
         """The size of the latest snapshot, which is the estimate for the next."""
 
-    def await_snapshot(self, exchange: Exchange, send: Callable[[bytes], None]) -> None:
+    def await_snapshot(self, exchange: Exchange, send: SendState) -> None:
         """Call ``send`` with the state for this exchange, unless the exchange ends first."""
         if exchange.accepted and not self.owner.is_loaded:
-            send(b"")  # a part of the state must not end the loading of the peer that asks
+            send(b"", False)  # a part of the state must not end the loading of the peer
             return
         self._waiting.append((exchange, send))
         self.owner.request_snapshot()
 
-    def supply(self, snapshot: bytes) -> None:
+    def supply(self, snapshot: bytes, *, is_outdated: bool) -> None:
         """Continue the exchanges that wait."""
         self.snapshot_bytes = len(snapshot)
         waiting, self._waiting = self._waiting, []
         for exchange, send in waiting:
-            self._streams.proceed(exchange, partial(send, snapshot))
+            self._streams.proceed(exchange, partial(send, snapshot, is_outdated))

@@ -27,10 +27,15 @@ _NEXT_PEER_SECONDS: Final = 1.0
 
 
 class DelegatePeers(BasePeers):
-    """The other members. The only question that they take is a push/pull."""
+    """The other members. The only question that they take is a push/pull.
+
+    Attributes:
+        last_error: Why the last exchange that failed did so, or an empty string.
+    """
 
     def __init__(self, host: DriverHost) -> None:
         super().__init__(host)
+        self.last_error = ""
         self._rng = random.Random(host.config.seed)
 
     def ranked(self) -> list[str]:
@@ -72,9 +77,10 @@ class DelegatePeers(BasePeers):
         """Run a push/pull with a peer, and return what that shows of it, and its state."""
         try:
             state = await self._host.command(self._host.engine.exchange_state, peer)
-        except RemoteProtocolError:  # a refusal has no number here, and this is the usual reason
-            return NoStatus.LEAVING, b""
-        except GossipError:
-            return NoStatus.SILENT, b""
+        except GossipError as error:
+            self.last_error = str(error)
+            # A refusal has no number here. A drain must not wait for a peer that leaves too.
+            is_refusal = isinstance(error, RemoteProtocolError)
+            return NoStatus.LEAVING if is_refusal else NoStatus.SILENT, b""
         assert isinstance(state, bytes)
         return Status.HOLDING if state else Status.ABSENT, state

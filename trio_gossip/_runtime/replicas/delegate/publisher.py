@@ -47,9 +47,10 @@ class Publisher:
             raise ClusterStoppedError
         if host.engine.is_leaving:
             raise LocalProtocolError("this member has left")
-        if not 0 < len(delta) <= PAYLOAD_BYTES_MAX:
+        limit = min(PAYLOAD_BYTES_MAX, host.config.message_bytes_max)
+        if not 0 < len(delta) <= limit:
             raise LocalProtocolError(
-                f"a delta on memberlist's wire has 1 to {PAYLOAD_BYTES_MAX} bytes, not {len(delta)}"
+                f"a delta on memberlist's wire has 1 to {limit} bytes, not {len(delta)}"
             )
         if self._is_gossiped(delta):
             host.turn(host.engine.broadcast_admitted, delta, None)

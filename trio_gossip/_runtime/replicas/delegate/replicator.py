@@ -169,7 +169,7 @@ class Delegate(BaseReplicator):
         self._missed.set()
 
     async def _load_and_repair(self) -> None:
-        while not self.is_loaded:
+        while self.phase in (Phase.STARTING, Phase.LOADING):
             try:
                 self._set_loaded((await self._loader.load()).holder)
             except Exception as error:
@@ -200,6 +200,8 @@ class _Loader(BaseLoader):
         outcome: Loaded | Unknown = Loaded(search.found)
         if search.found is None:
             outcome = attempt.conclude(search, self._peers.ranked(), self._readiness.cause)
+            if isinstance(outcome, Unknown) and self._peers.last_error:
+                outcome = Unknown(f"{outcome.reason}; the last error: {self._peers.last_error}")
         else:
             self.obstacle = "merge has not returned"
             await self._state.merge(theirs)

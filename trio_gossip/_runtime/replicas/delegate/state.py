@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
+import attrs
 import trio
 
 from trio_gossip._util.nursery import ProtectedNursery
@@ -16,10 +17,13 @@ if TYPE_CHECKING:
     from trio_gossip._runtime.host import DriverHost
     from trio_gossip._runtime.replicas.program import Program
 
-SNAPSHOT_SECONDS: Final = 2.0
-"""Seconds for which a push/pull waits for a replica's snapshot. Then it sends the previous one, so
-that a program that hangs does not keep members from joining.
-"""
+
+@attrs.define
+class _Attempt:
+    """One call of the program's ``snapshot``."""
+
+    ended: trio.Event = attrs.Factory(trio.Event)
+    has_worked: bool = False
 
 
 class DelegateState:
@@ -59,25 +63,33 @@ class DelegateState:
         self._merged.on_snapshot(self._latest)
 
     async def supply_snapshots(self) -> None:
-        """Serve the requests for snapshots, with at most one call of the program in progress."""
-        renewed: trio.Event | None = None
+        """Serve the requests for snapshots, with at most one call of the program in progress.
+
+        If that call fails or hangs, the engine gets the previous snapshot, in time for the peer.
+        """
+        host = self._host
+        attempt: _Attempt | None = None
         async with ProtectedNursery() as nursery:
             while True:
                 await self._requested.wait()
-                if renewed is None or renewed.is_set():
-                    renewed = trio.Event()
-                    nursery.start_soon(self._renew_or_report, renewed)
-                with trio.move_on_after(SNAPSHOT_SECONDS):
-                    await renewed.wait()
+                if attempt is None or attempt.ended.is_set():
+                    attempt = _Attempt()
+                    nursery.start_soon(self._try_to_renew, attempt)
+                with trio.move_on_after(host.config.stream_timeout / 2):
+                    await attempt.ended.wait()
                 self._requested = trio.Event()
-                self._host.turn(self._host.engine.supply_state, self._latest)
+                host.turn(
+                    host.engine.supply_state, self._latest, is_outdated=not attempt.has_worked
+                )
 
-    async def _renew_or_report(self, ended: trio.Event) -> None:
+    async def _try_to_renew(self, attempt: _Attempt) -> None:
         try:
             await self.renew()
         except Exception as error:
-            self._on_error("could not make a snapshot, so peers get an older one", error)
-        ended.set()
+            self._on_error("could not make a snapshot", error)
+        else:
+            attempt.has_worked = True
+        attempt.ended.set()
 
     # -- merging ------------------------------------------------------------------------
 
