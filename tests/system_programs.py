@@ -112,10 +112,11 @@ SLOW_TIER = (
 PEERS = (
     Program("Alertmanager", has_alertmanager, "its tests in make peers"),
     Program("Compose", has_compose, "its test in make peers"),
+    Program("Go counter", on_path("go_counter"), "its tests in make peers"),
     Program("Prometheus", on_path("prometheus", "promtool"), "the tests of the alerts"),
     Program("Serf", on_path("serf"), "its tests in make peers"),
 )
-"""The programs that tests/peers/install.sh downloads."""
+"""The programs that tests/peers/install.sh downloads or builds."""
 
 WINDOWS_PYTHON = Program("Windows Python", has_windows_python, "make windows")
 """The interpreter that tests/windows/run.sh downloads."""

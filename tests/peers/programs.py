@@ -7,6 +7,7 @@ import json
 import os
 import re
 import subprocess
+import sys
 import urllib.request
 from collections.abc import AsyncGenerator, Callable
 from contextlib import asynccontextmanager
@@ -18,6 +19,7 @@ import attrs
 import pytest
 import trio
 
+from tests.project.pages import DOCS
 from trio_gossip import Config, Versions
 from trio_gossip._model.addresses import Address
 
@@ -117,19 +119,34 @@ class Alertmanager(Peer):
         except OSError:
             return set()
 
-    def silence(self) -> None:
+    def silence(self, comment: str = "test") -> str:
+        """Add a silence, and return its id."""
+        return self.amtool("add", "alertname=Test", f"--comment={comment}", "--author=test").strip()
+
+    def silences(self) -> dict[str, str]:
+        """Return the comments of the active silences, with the alert that each one matches."""
+        listed = json.loads(self.amtool("query", "--output=json"))
+        return {each["comment"]: each["matchers"][0]["value"] for each in listed}
+
+    def amtool(self, *arguments: str) -> str:
         url = f"--alertmanager.url=http://{self.host}:19093"
-        arguments = ["silence", "add", "alertname=Test", "--comment=test", "--author=test"]
-        subprocess.run(["amtool", *arguments, url], check=True, capture_output=True)
+        return subprocess.check_output(["amtool", "silence", *arguments, url], text=True)
+
+
+class Example(Peer):
+    """A program of the manual."""
+
+    async def prints(self, line: str) -> None:
+        await until(lambda: line in self.log.splitlines())
 
 
 @asynccontextmanager
 async def _running(
-    kind: type[Peer], name: str, host: str, folder: Path, command: list[str]
+    kind: type[Peer], name: str, host: str, folder: Path, command: list[str], **options: Any
 ) -> AsyncGenerator[Any, None]:
     log_file = folder / f"{name}.log"
     with log_file.open("w") as log:
-        start = partial(trio.run_process, command, stdout=log, stderr=log, check=False)
+        start = partial(trio.run_process, command, stdout=log, stderr=log, check=False, **options)
         async with trio.open_nursery() as nursery:
             process = await nursery.start(start)
             try:
@@ -172,4 +189,28 @@ async def alertmanager(
     command = ["prometheus-alertmanager", *options, *more]
     async with _running(Alertmanager, name, host, folder, command) as member:
         await until(member.peers)
+        yield member
+
+
+@asynccontextmanager
+async def go_counter(
+    name: str, folder: Path, *seeds: str, key: str = "", label: str = ""
+) -> AsyncGenerator[Example, None]:
+    """Start docs/examples/go_counter.go, and wait until it has joined and counted."""
+    host = new_host()
+    command = ["go_counter", f"-bind={host}:{PORT}", f"-key={key}", f"-label={label}", *seeds]
+    async with _running(Example, name, host, folder, command) as member:
+        await until(lambda: "starts:" in member.log)
+        yield member
+
+
+@asynccontextmanager
+async def python_example(
+    name: str, folder: Path, *arguments: str, **variables: str
+) -> AsyncGenerator[Example, None]:
+    """Start the program ``name`` of docs/examples, with these variables in its environment."""
+    host = new_host()
+    command = [sys.executable, "-u", str(DOCS / "examples" / name), *arguments]
+    environment = {**os.environ, "TRIO_GOSSIP_BIND": f"{host}:{PORT}", **variables}
+    async with _running(Example, name, host, folder, command, env=environment) as member:
         yield member
