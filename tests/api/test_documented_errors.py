@@ -279,7 +279,6 @@ NATIVE_ONLY = {
     "publish": lambda a: a.publish("topic", b""),
     "subscribe": lambda a: a.subscribe("topic"),
     "flush_topics": lambda a: a.flush_topics(),
-    "replicate": replicate,
     "a generator": lambda a: a.answers("repeat")(repeat),
     "stream": lambda a: a.stream("a", "repeat"),
     "stream_any": lambda a: a.stream_any("role", "repeat"),
@@ -290,6 +289,7 @@ NATIVE_ONLY = {
     "again": lambda a: a.run_every("job", 60, forever, again=True),
     "catch_up": lambda a: a.add_cron("job", DAILY, forever, catch_up=0),
 }
+NATIVE_OR_MEMBERLIST = {"replicate": replicate}
 NATIVE_OR_SERF = {
     "keys": lambda a: a.keys,
     "answers": lambda a: a.answers("echo"),
@@ -304,12 +304,12 @@ NATIVE_OR_SERF = {
 @on_each_loop
 @pytest.mark.parametrize(
     ("wire", "lacking"),
-    [("memberlist", NATIVE_ONLY | NATIVE_OR_SERF), ("serf", NATIVE_ONLY)],
+    [("memberlist", NATIVE_ONLY | NATIVE_OR_SERF), ("serf", NATIVE_ONLY | NATIVE_OR_MEMBERLIST)],
     ids=["memberlist", "serf"],
 )
 def test_another_wire_refuses_exactly_the_features_that_it_lacks(loop, wire, lacking):
     async def main(a):
-        calls = NATIVE_ONLY | NATIVE_OR_SERF
+        calls = NATIVE_ONLY | NATIVE_OR_MEMBERLIST | NATIVE_OR_SERF
         not_refused = await find_unexpected(a, calls, LocalProtocolError, "wire")
         assert not_refused.keys() == calls.keys() - lacking.keys()
 

@@ -1,6 +1,7 @@
 """Each option takes effect through each variant of its method, on trio and through the proxies."""
 
 from functools import partial
+from types import SimpleNamespace
 
 import attrs
 import pytest
@@ -166,6 +167,7 @@ def test_each_option_of_a_replica_is_passed_on_and_saving_without_a_store_warns(
 
     async def start(_self, _program, seconds, *, is_required, store):
         starts.append((seconds, is_required, store))
+        return SimpleNamespace(topic="words")
 
     monkeypatch.setattr(Replicas, "start", start)
 

@@ -106,6 +106,8 @@ async def test_a_member_that_still_loads_ends_no_other_loading(gossip_network):
         await trio.sleep(5)
         assert second.replica.is_loaded
         assert third.replica.is_loaded
+        assert b"old" in second.words & third.words
+        await trio.sleep(120)  # the unpublished word may need a periodic push/pull
         assert second.words == third.words == {b"old", b"part"}
 
 
