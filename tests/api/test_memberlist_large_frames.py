@@ -1,5 +1,7 @@
 """Messages and states as large as Go's on memberlist's wire, and the budget that they share."""
 
+import gc
+import tracemalloc
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
 import pytest
@@ -13,7 +15,8 @@ from trio_gossip.codec._memberlist.streams import write_frame
 from trio_gossip.codec.messages import MessageOpen, Record, SyncMembers, SyncOpen
 from trio_gossip_transports import EncryptedTransport, Keyring, MemoryNetwork
 from trio_gossip_transports._encrypted import transport as encrypted
-from trio_gossip_transports._encrypted.large_frames import ARRIVAL_SECONDS
+from trio_gossip_transports._encrypted.large_frames import STALL_SECONDS
+from trio_gossip_transports._encrypted.sealing.memberlist_streams import MemberlistStreamSealer
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("autojump_clock")]
 
@@ -179,7 +182,7 @@ async def test_a_stalled_frame_breaks_a_stream_that_has_no_timeout_of_its_own(ca
     ours = town.transport(1)
     async with stalled(town, 1, start_of_frame(20 * MIB, 2 * MIB)):
         stream, _ = await ours.accept_stream()
-        with trio.fail_after(ARRIVAL_SECONDS + 5), pytest.raises(trio.BrokenResourceError):
+        with trio.fail_after(STALL_SECONDS + 5), pytest.raises(trio.BrokenResourceError):
             await stream.receive_some()
     assert "has not completed a large frame" in caplog.text
 
@@ -214,8 +217,9 @@ async def test_the_largest_replica_is_loaded(has_key):
             assert merged == [20 * MIB - 1]
 
 
+@pytest.mark.parametrize("earlier", [0, 1], ids=["size unknown", "size known"])
 @pytest.mark.parametrize(("theirs", "ours"), [(2 * MIB, 1), (1, 2 * MIB)])
-async def test_a_burst_of_large_push_pulls_waits_for_room_and_is_answered(theirs, ours):
+async def test_a_burst_of_large_push_pulls_waits_for_room_and_is_answered(theirs, ours, earlier):
     town = Town(has_key=False)
     go = town.transport(2)
     data = push(bytes(theirs))
@@ -231,11 +235,45 @@ async def test_a_burst_of_large_push_pulls_waits_for_room_and_is_answered(theirs
 
     async with town.member(1, message_bytes_max=max(theirs, ours)) as one:
         await one.replicate("r", snapshot=lambda: bytes(ours), merge=len)
-        await exchange()
+        if earlier:
+            await exchange()
         async with trio.open_nursery() as nursery:
             for _ in range(6):
                 nursery.start_soon(exchange)
             await trio.sleep(0.5)
             if ours > MIB:
-                assert len(answered) == 1 + 3
-    assert answered == [b"\6"] * 7
+                assert len(answered) == earlier + 3
+    assert answered == [b"\6"] * (earlier + 6)
+
+
+@pytest.mark.parametrize("encode", [bytes, compressed])
+async def test_a_state_that_is_cut_off_is_freed_without_a_garbage_collection(encode):
+    town = Town(has_key=False)
+    go = town.transport(2)
+    data = encode(push(bytes(MIB))[:-1])
+    async with town.member(1) as one:
+        await one.replicate("r", snapshot=bytes, merge=len)
+        gc.disable()
+        tracemalloc.start()
+        try:
+            for _ in range(3):
+                await send_like_go(go, data)
+                await trio.sleep(0.1)
+            held, peak = tracemalloc.get_traced_memory()
+        finally:
+            tracemalloc.stop()
+            gc.enable()
+    assert held < MIB < peak
+
+
+async def test_a_slow_large_frame_has_the_whole_stream_timeout():
+    town = Town(has_key=True)
+    sealer = MemberlistStreamSealer(Keyring([K1]), b"", accepted=False)
+    data = sealer.seal(message(2 * MIB))
+    line = town.network.transport("10.0.0.2")
+    async with town.member(1, stream_timeout=120) as one, await line.open_stream(FIRST) as stream:
+        with one.events() as events:
+            for start in range(0, len(data), MIB // 4):
+                await trio.sleep(STALL_SECONDS / 3)
+                await stream.send_all(data[start : start + MIB // 4])
+            assert await next_size(events) == 2 * MIB

@@ -51,7 +51,8 @@ class StreamDecoder(Protocol):
 
     A decoder may process its input in several steps, because a few compressed bytes can expand to
     many. Such a decoder has an ``is_behind`` attribute. While that attribute is true, call
-    :meth:`feed_untrusted` again, with empty data if nothing new has arrived.
+    :meth:`feed_untrusted` again, with empty data if nothing new has arrived. If a decoder has a
+    ``close`` method, call it when the stream ends.
     """
 
     def feed_untrusted(self, data: bytes) -> list[Frame]:

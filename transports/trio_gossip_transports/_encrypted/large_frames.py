@@ -24,9 +24,9 @@ if TYPE_CHECKING:
 BUDGET_BYTES: Final = 160 * 1024 * 1024
 """Maximum total size of the large frames that are arriving or unread. Further ones wait."""
 
-ARRIVAL_SECONDS: Final = 30.0
-"""Time in which a large frame must get room and arrive, or its stream breaks. It is memberlist's
-longest default timeout. A member usually closes the stream earlier, after ``stream_timeout``.
+STALL_SECONDS: Final = 30.0
+"""Time without room or new bytes after which a large frame breaks its stream. It is memberlist's
+longest default timeout. A member also limits the time for the whole frame, to ``stream_timeout``.
 """
 
 _STALLED: Final = "has not completed a large frame, so the frame is dropped"
@@ -52,8 +52,10 @@ class LargeFrameGate:
         self._sealer = sealer
         self._on_dropped = on_dropped
         self._reservation: Reservation | None = None
+        self._arrived = 0
+        """The bytes of the frame that had arrived when the deadline was set."""
         self.deadline = math.inf
-        """The time by which the current frame must be complete."""
+        """The time by which more of the current frame must arrive."""
 
     @property
     def is_needed(self) -> bool:
@@ -64,7 +66,10 @@ class LargeFrameGate:
         """Wait until the frame may be read on. A cancelled wait keeps its place in the queue."""
         if self._reservation is None:
             self._reservation = self._budget.reserve(self._sealer.announced)
-            self.deadline = trio.current_time() + ARRIVAL_SECONDS
+            self._arrived = 0
+        if self._sealer.buffered > self._arrived:
+            self._arrived = self._sealer.buffered
+            self.deadline = trio.current_time() + STALL_SECONDS
         with trio.move_on_at(self.deadline):
             await self._reservation.wait_over.wait()
 
