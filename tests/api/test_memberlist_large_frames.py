@@ -11,6 +11,7 @@ from tests.codec.lzw import compressed
 from tests.transports.encrypted_helpers import K1
 from trio_gossip import LocalProtocolError, MessageReceived, open_member
 from trio_gossip._model.addresses import Address
+from trio_gossip._runtime.replicas.delegate.state import DelegateState
 from trio_gossip.codec._memberlist.streams import write_frame
 from trio_gossip.codec.messages import MessageOpen, Record, SyncMembers, SyncOpen
 from trio_gossip_transports import EncryptedTransport, Keyring, MemoryNetwork
@@ -277,3 +278,14 @@ async def test_a_slow_large_frame_has_the_whole_stream_timeout():
                 await trio.sleep(STALL_SECONDS / 3)
                 await stream.send_all(data[start : start + MIB // 4])
             assert await next_size(events) == 2 * MIB
+
+
+@pytest.mark.parametrize("is_behind", [False, True])
+async def test_a_state_that_is_refused_as_busy_is_logged(is_behind, monkeypatch, caplog):
+    town = Town(has_key=False)
+    async with town.member(1) as one, await town.transport(2).open_stream(FIRST) as stream:
+        await one.replicate("r", snapshot=bytes, merge=len)
+        monkeypatch.setattr(DelegateState, "is_behind", is_behind)
+        await stream.send_all(push(b"state"))
+        assert await stream.receive_some(1) == (b"\r" if is_behind else b"\6")
+    assert ("refused a state from 10.0.0.2: m1 is behind" in caplog.text) == is_behind
