@@ -51,6 +51,13 @@ class Words:
         return self
 
 
+class BareWords(Words):
+    """A set of words whose snapshot is empty if the set is."""
+
+    def snapshot(self):
+        return super().snapshot() if self.words else b""
+
+
 def counters(member):
     return member.statistics().engine.counters
 
@@ -250,6 +257,39 @@ async def test_deltas_beyond_a_queue_are_repaired_at_once(
         assert second.words == first.words
 
 
+async def test_a_member_that_is_behind_with_merging_takes_joins(gossip_network, monkeypatch):
+    async with gossip_network.clusters("a", "b", **NO_REPAIRS) as (a, b):
+        first = await Words().join(a)
+        await Words(b"new").join(b)
+        await trio.sleep(1)
+        driver = driver_of(b)
+        with monkeypatch.context() as patch:
+            patch.setattr(backlog, "BACKLOG_ITEMS_MAX", 0)
+            # Go's join carries the state.
+            is_join = property(lambda _: True, lambda *_: None)
+            patch.setattr(sessions.StateInitiator, "_joining", is_join, raising=False)
+            assert await driver.command(driver.engine.exchange_state, "a") == first.snapshot()
+            assert counters(a)["replica_backlog_full"]
+
+
+async def test_newcomers_at_once_join_through_a_holder_without_a_snapshot(gossip_network):
+    addresses = set()
+
+    async def visit(name, seed):
+        async with open_member(name, join=[seed], **GO) as member:
+            assert member.member("a") is not None
+            addresses.add(member.local.address)
+
+    async with gossip_network.clusters("a", **NO_REPAIRS) as (a,):
+        first = await Words(b"old").join(a)
+        first.failing.add("snapshot")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(visit, "b", a.local.address)
+            nursery.start_soon(visit, "c", a.local.address)
+        assert len(addresses) == 2
+        first.failing.clear()
+
+
 async def test_a_member_without_a_replica_keeps_no_state(gossip_network):
     async with gossip_network.clusters("a", "bare", **GO) as (a, bare):
         await Words(b"old").join(a)
@@ -274,7 +314,7 @@ async def test_a_member_that_leaves_hands_its_state_to_a_holder(gossip_network, 
         assert NOT_TAKEN in caplog.text
 
 
-async def test_members_that_leave_together_hand_over_to_the_one_that_stays(gossip_network):
+async def test_members_that_leave_together_hand_over_to_the_one_that_stays(gossip_network, caplog):
     async with gossip_network.clusters(*"abcde", **NO_REPAIRS) as members:
         states = [await Words().join(member) for member in members]
         async with trio.open_nursery() as nursery:
@@ -282,6 +322,57 @@ async def test_members_that_leave_together_hand_over_to_the_one_that_stays(gossi
                 state.words.add(state.name)
                 nursery.start_soon(member.leave)
         assert states[0].words == {b"b", b"c", b"d", b"e"}
+        assert "refused a state" not in caplog.text
+
+
+async def test_a_peer_with_an_empty_state_is_an_heir(gossip_network, caplog):
+    async with gossip_network.clusters("a", "b", "bare", **NO_REPAIRS) as (a, b, _):
+        first = await BareWords().join(a)
+        second = await BareWords().join(b)
+        second.words.add(b"unpublished")
+        await b.leave()
+        assert first.words == {b"unpublished"}
+        assert NOT_TAKEN not in caplog.text
+
+
+async def test_an_empty_state_needs_no_heir(gossip_network, caplog):
+    async with gossip_network.clusters("a", "bare", **NO_REPAIRS) as (a, _):
+        await BareWords().join(a)
+        await a.leave()
+        assert NOT_TAKEN not in caplog.text
+
+
+async def test_a_hand_over_waits_for_a_busy_heir(gossip_network, monkeypatch, caplog):
+    async with gossip_network.clusters("a", "b", **NO_REPAIRS) as (a, b):
+        first = await Words().join(a)
+        second = await Words().join(b)
+        await trio.sleep(1)
+        second.words.add(b"unpublished")
+        async with trio.open_nursery() as nursery:
+            with monkeypatch.context() as patch:
+                patch.setattr(backlog, "BACKLOG_ITEMS_MAX", 0)
+                nursery.start_soon(b.leave)
+                await trio.sleep(1)
+        assert first.words == {b"unpublished"}
+        assert NOT_TAKEN not in caplog.text
+
+
+async def test_an_heir_gets_back_what_it_has_dropped(gossip_network, monkeypatch):
+    snapshot = Program.snapshot
+
+    async def snapshot_as_in_a_thread(self):
+        await trio.sleep(0.01)
+        return await snapshot(self)
+
+    monkeypatch.setattr(Program, "snapshot", snapshot_as_in_a_thread)
+    async with gossip_network.clusters("a", "b", **NO_REPAIRS) as (a, b):
+        first = await Words().join(a)
+        await Words(b"old").join(b)
+        await trio.sleep(5)
+        first.words.clear()
+        await b.leave()
+        await trio.sleep(1)
+        assert first.words == {b"old"}
 
 
 async def test_a_member_that_rejoins_takes_states_again(gossip_network):

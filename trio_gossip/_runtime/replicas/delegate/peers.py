@@ -79,8 +79,9 @@ class DelegatePeers(BasePeers):
             state = await self._host.command(self._host.engine.exchange_state, peer)
         except GossipError as error:
             self.last_error = str(error)
-            # A refusal has no number here. A drain must not wait for a peer that leaves too.
-            is_refusal = isinstance(error, RemoteProtocolError)
-            return NoStatus.LEAVING if is_refusal else NoStatus.SILENT, b""
+            # A refusal has only a text here. A drain waits for a peer that is busy, but for no
+            # other that refuses, such as one that leaves too.
+            is_final = isinstance(error, RemoteProtocolError) and "try later" not in str(error)
+            return NoStatus.LEAVING if is_final else NoStatus.SILENT, b""
         assert isinstance(state, bytes)
         return Status.HOLDING if state else Status.ABSENT, state

@@ -14,6 +14,7 @@ from trio_gossip._runtime.replicas.delegate.publisher import Publisher
 from trio_gossip._runtime.replicas.delegate.state import DelegateState
 from trio_gossip._runtime.replicas.hand_over import BaseHandOver
 from trio_gossip._runtime.replicas.loader import BaseLoader
+from trio_gossip._runtime.replicas.peers import STEP_SECONDS
 from trio_gossip._runtime.replicas.phases import BaseReplicator, Phase
 from trio_gossip._runtime.subscription import EVENTS_DEFAULT, Reader
 from trio_gossip._util.nursery import ProtectedNursery
@@ -240,7 +241,11 @@ class _HandOver(BaseHandOver):
         self.has_closed = is_last
         await self._state.merge_waiting()
         await self._state.renew()  # however long it takes, and no older one in its place
-        is_taken = await super()._find_heir(is_last=is_last)
+        is_taken = self._state.is_empty or await super()._find_heir(is_last=is_last)
+        if is_last and not is_taken and self._peers.ranked():
+            # A peer replies before it merges, so one whose state was empty shows only now.
+            await trio.sleep(STEP_SECONDS)
+            is_taken = await super()._find_heir(is_last=is_last)
         await self._publisher.flush()
         return is_taken
 

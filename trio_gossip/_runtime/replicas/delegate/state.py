@@ -53,6 +53,11 @@ class DelegateState:
 
     # -- snapshots ----------------------------------------------------------------------
 
+    @property
+    def is_empty(self) -> bool:
+        """Return whether the latest snapshot is empty."""
+        return not self._latest
+
     def request_snapshot(self) -> None:
         """Have the engine supplied with a snapshot."""
         self._requested.set()
