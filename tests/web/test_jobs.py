@@ -121,7 +121,9 @@ async def test_the_page_follows_jobs_and_shows_their_keys_and_errors_as_text(
                 clock = trio.lowlevel.current_clock()
                 clock.autojump_threshold, clock.rate = float("inf"), 1.0  # the browser is real
                 await trio.to_thread.run_sync(browser.visit, with_token(page))
-                counts = "1 waiting, 1 running, 1 scheduled, 1 done, 1 unoffered, 1 failing"
+                counts = (
+                    "1 waiting, 1 running, 1 scheduled, 1 done, 1 unoffered, 1 overdue, 1 failing"
+                )
                 await shown(counts, "#job-counts")
                 await shown("At 03:00 every day (Asia/Tokyo)", "#job-rows")
                 await shown(f"last error: ValueError: {MARKUP}", "#job-rows")

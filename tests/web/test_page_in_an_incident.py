@@ -126,9 +126,9 @@ async def test_many_failing_jobs_do_not_hide_a_failed_member(gossip_network, bro
     # One script reports and reads, because the next poll replaces these problems.
     summarize = """{
       const jobs = Array.from({ length: 110 }, (_, at) => ({ key: `j${at}`, problem: "failing" }));
-      report("jobs", jobs.flatMap(jobProblems));
+      report("jobs", jobs);
       update({ name: "b", state: "failed" });
-      report("members", memberProblems());
+      report("members");
       find("summary").textContent;
     }"""
     async with gossip_network.clusters("a") as (a,), open_page(browser, a) as page:

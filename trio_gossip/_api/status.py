@@ -11,6 +11,7 @@ import attrs
 import trio
 
 from trio_gossip._api.diagnostics import most_serious
+from trio_gossip._model.errors import PeerUnreachableError
 from trio_gossip._model.members import MemberState
 
 if TYPE_CHECKING:
@@ -144,6 +145,15 @@ def unready_cause(cluster: Cluster[Any], *, may_be_isolated: bool = False) -> st
     # A member that holds the lease of its quorum is the one that has to serve, even alone.
     if cluster.is_isolated and not (may_be_isolated or cluster.config.quorum):
         return "this member is isolated"
+    return None
+
+
+def keys_missing(cluster: Cluster[Any]) -> str | None:
+    """Return why reads of shared and expiring keys are refused, or None if they are not."""
+    try:
+        cluster._driver.features.key_gate.check()
+    except PeerUnreachableError as error:
+        return str(error)
     return None
 
 

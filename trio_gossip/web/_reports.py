@@ -6,6 +6,7 @@ import heapq
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip._api.expiring import MAPS_MAX
+from trio_gossip._api.status import transport_layers
 from trio_gossip.services._rpc.tally import BACKGROUND_PREFIX
 
 if TYPE_CHECKING:
@@ -30,6 +31,15 @@ def status_record(status: Status) -> Record:
         "cause": status.unready_cause,
         "traffic": status.traffic,
         "troubles": [{"kind": kind, "text": text} for kind, text in troubles.items() if text],
+    }
+
+
+def certificate_seconds_left(status: Status, unix_time: float) -> dict[str, int]:
+    """Return the time until the member's and the CA's certificates expire; nothing without TLS."""
+    return {
+        name: round(ends_at - unix_time)
+        for layer in transport_layers(status.statistics.transport)
+        for name, ends_at in getattr(layer, "certificate_ends", {}).items()
     }
 
 

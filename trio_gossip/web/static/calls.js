@@ -19,9 +19,7 @@ async function refreshCalls() {
   fill(find("call-rows"), shown.map((call) => makeCallRow(call, bucketSeconds)));
   find("call-missing").hidden = !missing.length;
   setText("call-missing", `No figures from ${missing.join(", ")}.`);
-  const found = callProblems(calls);
-  if (missing.length) found.push({ card: "calls", tone: "suspect", name: listed(missing), text: "gave no figures" });
-  report("calls", found);
+  report("calls", { calls, missing });
 }
 
 /** Return one problem for each failing name, also if it fails both as made and as served. */

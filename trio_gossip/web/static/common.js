@@ -15,7 +15,9 @@ const view = {
   places: [],
   drawing: false,
   local: "", // the name of the member that responded last
+  waitingJobs: null, // those of the last poll
   troubles: [],
+  keysMissing: "", // why the member has not had the cluster's keys
   jobs: [],
   short: new Map(),
   source: null, // the stream

@@ -22,7 +22,7 @@ async function refreshData() {
   const shownTopics = bounded(topics, "more-topics", { total: topics.length + data.more_topics });
   fill(find("topic-rows"), shownTopics.map(makeTopicRow));
   setText("gaps", counted(data.gaps, "gap"));
-  report("data", [...dataProblems(data), ...topicProblems(data)]);
+  report("data", data);
 }
 
 function showFullness(id, share) {

@@ -13,7 +13,7 @@ async function refreshJobs() {
   setText("job-counts", counts.join(", "));
   view.jobs = jobs;
   listJobs();
-  report("jobs", jobs.flatMap(jobProblems));
+  report("jobs", jobs);
 }
 
 /** Render the jobs that match the search box of the members. */
@@ -32,15 +32,18 @@ function listJobs() {
 
 function jobProblems(job) {
   const about = { card: "jobs", name: job.key };
-  if (!job.problem) return job.state === "waiting" ? [{ ...about, tone: "suspect", text: "has no runner" }] : [];
+  if (job.state === "unoffered") return [{ ...about, tone: "failed", text: `is ${job.problem ?? "not done"}, and no member offers it` }];
+  if (!job.problem && job.state === "waiting") return [{ ...about, tone: "suspect", text: "has no runner" }];
+  if (!job.problem && job.unsuccessful_seconds > UNSUCCESSFUL_SECONDS) return [{ ...about, tone: "suspect", text: "has not succeeded since a run was interrupted or missed" }];
+  if (!job.problem) return [];
   const what = job.problem === "two runners" ? "has two runners" : `is ${job.problem}`;
   return [{ ...about, tone: "failed", text: job.last_error ? `${what}; last error: ${job.last_error}` : what }];
 }
 
-/** Call a job "scheduled" between its runs. One that no member offers is not "overdue". */
+/** Call a job "scheduled" between its runs. */
 function asShown(job) {
   const state = job.state === "running" && job.is_idle ? "scheduled" : job.state;
-  return { ...job, state, problem: state === "unoffered" && job.problem === "overdue" ? null : job.problem };
+  return { ...job, state };
 }
 
 /** Build a job's table row, and a second one with its schedule and its last outcome, error and success. */

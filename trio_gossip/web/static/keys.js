@@ -41,7 +41,8 @@ function watchReplay() {
 
 function showSharedKeys() {
   const items = [...keys.values()].filter(({ plane }) => plane === "shared");
-  find("shared").hidden = !items.length;
+  find("shared").hidden = !items.length && !view.keysMissing;
+  find("keys").hidden = !items.length;
   fillKeys("keys", items);
 }
 

@@ -149,7 +149,7 @@ function show() {
   }));
   const here = element("b", counts.alive + counts.suspect);
   fill(find("middle"), [here, new Text(isCutOff() ? "Isolated: this list may be stale." : "members active")]);
-  report("members", memberProblems());
+  report("members");
   draw();
 }
 

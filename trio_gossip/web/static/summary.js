@@ -2,7 +2,8 @@
 
 const NAMES_LISTED = 5;
 const PROBLEMS_SHOWN = 20; // from each source, so that many failing jobs cannot hide a failed member
-const CARD_TITLES = { members: "Members", calls: "Calls", jobs: "Jobs", data: "Data" };
+const CARD_TITLES = { members: "Members", calls: "Calls", jobs: "Jobs", data: "Data", shared: "Data" };
+const UNKNOWN = "left"; // the grey tone of what could not be found out, which is not counted as a problem
 const DATA_TROUBLES = ["no room", "overloaded", "skipping", "wrong clock"];
 const TROUBLE_CARDS = { "waiting for hosts": "jobs" };
 const TROUBLE_VERBS = { "no room": "has", "wrong clock": "has a", "silent host": "reports a", "wrong quorum": "reports a" };
@@ -31,18 +32,17 @@ async function refreshStatus() {
   showBadge("traffic", status.traffic, ...TRAFFIC[status.traffic]);
   showLink();
   if (isCutOff() !== wasCutOff) show();
-  // A lapse of the quorum is both a trouble and the cause of not being ready, but it is one problem.
-  const lapse = status.troubles.find(({ kind }) => kind === "no quorum");
-  const found = status.troubles.filter((trouble) => trouble !== lapse).map(({ kind, text }) => ({
-    card: DATA_TROUBLES.includes(kind) ? "data" : TROUBLE_CARDS[kind] ?? "members",
-    tone: kind === "cut off" ? "failed" : "suspect",
-    name: "This member",
-    text: `${TROUBLE_VERBS[kind] ?? "is"} ${kind}: ${text}`,
-  }));
-  const unready = (cause) => ({ card: "members", tone: "failed", name: "This member", text: `is not ready: ${cause}` });
-  if (lapse) found.unshift(unready(lapse.text));
-  else if (!status.is_ready) found.push(unready(status.cause));
-  report("status", found);
+  view.keysMissing = status.keys_missing ?? "";
+  showKeysMissing();
+  report("status", status);
+}
+
+/** Show the card for shared state with the reason why it lacks keys, or hide it if it is just empty. */
+function showKeysMissing() {
+  const wasShown = !find("keys-missing").hidden;
+  setText("keys-missing", `The keys are unknown, because ${view.keysMissing}.`);
+  find("keys-missing").hidden = !view.keysMissing;
+  if (wasShown || view.keysMissing) showSharedKeys();
 }
 
 function showBadge(id, text, tone, explanation) {
@@ -50,15 +50,20 @@ function showBadge(id, text, tone, explanation) {
   Object.assign(find(id), { className: `badge ${tone}`, title: explanation, hidden: false });
 }
 
-/** Replace the problems from one source. */
-function report(source, found) {
-  problems[source] = found;
+/** Replace the problems from one source with those that CONDITIONS finds in its data. */
+function report(source, data) {
+  problems[source] = CONDITIONS.filter((condition) => condition.source === source).flatMap(({ check }) => check(data));
   showSummary();
 }
 
 function seriousFirst(found) {
-  const serious = found.filter(({ tone }) => tone === "failed");
-  return [...serious, ...found.filter(({ tone }) => tone !== "failed")];
+  return ["failed", "suspect", UNKNOWN].flatMap((wanted) => found.filter(({ tone }) => tone === wanted));
+}
+
+function verdictOf(all) {
+  const count = all.filter(({ tone }) => tone !== UNKNOWN).length;
+  if (count) return counted(count, "problem");
+  return all.length ? `Not everything could be checked on ${view.local}` : `No problems seen by ${view.local}`;
 }
 
 function showSummary() {
@@ -68,7 +73,8 @@ function showSummary() {
   // Without a connection, the page cannot know that nothing is wrong.
   find("summary").hidden = view.isGone !== false;
   find("summary").className = `card ${sorted[0]?.tone ?? "alive"}`;
-  setText("verdict", all.length ? counted(all.length, "problem") : `No problems seen by ${view.local}`);
+  setText("verdict", verdictOf(all));
+  setText("unseen", CONDITIONS.flatMap(({ unseen }) => unseen ?? []).join(", or "));
   find("caveat").hidden = all.length > 0;
   fill(find("trouble"), bounded(sorted, "more-trouble", { total: all.length }).map(makeProblem));
 }
