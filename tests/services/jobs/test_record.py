@@ -73,9 +73,9 @@ def test_copies_merge_to_the_same_record_in_any_order_and_survive_encoding(copie
 
 
 def test_the_largest_record_reaches_a_peer_in_several_entries():
-    failure = Failure.of(type("É\x1b" * 100, (Exception,), {})("two\n lines\0" + "é" * 999))
+    failure = Failure.of(type("É\x1b" * 100, (Exception,), {})("two\n lines\0!" + "é" * 999))
     assert (failure.error + failure.message).isprintable()
-    assert failure.message.startswith("two lines?é")
+    assert failure.message.startswith("two lines?!é")
     assert [len(each.encode()) for each in failure] == [ERROR_BYTES_MAX, TEXT_BYTES_MAX]
     result = Result(1, error=failure.error, since=1, message=failure.message)
     record = JobRecord(result=result, mark=Mark(1, 1, text="x" * TEXT_BYTES_MAX), given_up=1)
@@ -84,6 +84,21 @@ def test_the_largest_record_reaches_a_peer_in_several_entries():
     world.boards["a"].tables.publish(b"job", record)
     world.exchange()
     assert world.boards["b"].records[b"job"] == record
+
+
+@pytest.mark.parametrize(
+    ("message", "kept"),
+    [
+        ("x" * 160, "x" * 160),
+        ("x" * 161, "x" * 157 + "..."),
+        ("é" * 81, "é" * 78 + "..."),
+        ("x\n" * 999, "x " * 78 + "x..."),
+        ("far" + " " * 999 + "apart", "far apart"),
+    ],
+    ids=["fits", "ascii", "two bytes", "words", "spaces"],
+)
+def test_a_message_ends_with_a_mark_only_if_it_is_cut(message, kept):
+    assert Failure.of(ValueError(message)).message == kept
 
 
 def test_the_last_success_outlasts_later_failures():

@@ -49,7 +49,8 @@ class JobStatus:
             member does not count.
         next_due: The start of the next period, or None if the job is not periodic.
         overdue_seconds: The time since ``next_due`` if that is more than ten seconds, otherwise 0.
-        last_message: The start of the message of the exception in ``last_error``, or None.
+        last_message: The message of the exception in ``last_error``, or None. A long one is cut,
+            and ends with ``...``.
         last_success: The end of the last run that has succeeded, or None.
         unsuccessful_seconds: The time since the first run or period after the last success that has
             failed, was interrupted or was missed, or 0 if there is none.
