@@ -119,7 +119,13 @@ async def test_long_lists_and_filters_say_how_much_they_hide(gossip_network, bro
             await page.shows("and 20 more", "#calls")
             await page.shows("and 10 more", "#jobs")
             await page.value("document.querySelector('#rows .tag').click()")
-            assert await page.each("#more-jobs", "innerText") == ["the search above hides 110 jobs"]
+            await page.value("listJobs()")
+            assert len(await page.each("#job-rows .state", "tagName")) == 100
+            await search(page, "search-jobs", "JOB-109")
+            assert await page.each("#more-jobs", "innerText") == ["the search above hides 109 jobs"]
+            await page.shows("job-109", "#job-rows")
+            await page.value("list()")
+            assert await page.each("#rows .state", "innerText") == ["alive"]
 
 
 async def test_many_failing_jobs_do_not_hide_a_failed_member(gossip_network, browser):

@@ -6,6 +6,7 @@ import attrs
 
 from trio_gossip._model.as_json import Record, event_record
 from trio_gossip._model.events import Event, MessageReceived
+from trio_gossip._util.attachments import START
 from trio_gossip._util.white_space import readable_value
 
 
@@ -52,4 +53,7 @@ def readable_record(record: Record) -> Record:
     for name in ("value", "payload"):
         if data := record.get(name):
             readable[name] = readable_value(data)
+            # A text can look like the sizes that have replaced the attachments.
+            if data.startswith(START) and not readable[name].startswith(START):
+                readable["has_attachments"] = True
     return readable

@@ -16,11 +16,11 @@ async function refreshJobs() {
   report("jobs", jobs);
 }
 
-/** Render the jobs that match the search box of the members. */
+/** Render the jobs that match their search box. */
 function listJobs() {
   const { jobs } = view;
-  const wanted = find("filter").value.trim().toLowerCase();
-  const text = (job) => [job.key, job.tag, job.state, job.problem, job.last_error, job.last_message, ...job.runners.map(({ name }) => name)].join(" ");
+  const wanted = find("search-jobs").value.trim().toLowerCase();
+  const text = (job) => [job.key, job.tag, job.state, job.problem, job.last_outcome, job.last_error, job.last_message, ...job.runners.map(({ name }) => name)].join(" ");
   const found = jobs.filter((job) => text(job).toLowerCase().includes(wanted));
   const shown = bounded(found, "more-jobs", {
     advice: "search above for a key or a runner",
@@ -37,7 +37,7 @@ function jobProblems(job) {
   if (!job.problem && job.unsuccessful_seconds > UNSUCCESSFUL_SECONDS) return [{ ...about, tone: "suspect", text: "has not succeeded since a run was interrupted or missed" }];
   if (!job.problem) return [];
   const what = job.problem === "two runners" ? "has two runners" : `is ${job.problem}`;
-  return [{ ...about, tone: "failed", text: job.last_error ? `${what}; last error: ${job.last_error}` : what }];
+  return [{ ...about, tone: "failed", text: [what, ...causesOf(job)].join("; ") }];
 }
 
 /** Call a job "scheduled" between its runs. */
@@ -81,6 +81,12 @@ function makeMoment(heading, seconds, mayBeAhead = false) {
   const { clock, distance } = partsOf(seconds, mayBeAhead);
   cell.append(distance, ...clock.map((text) => element("small", text)));
   return cell;
+}
+
+/** Say why a job fails. A timeout raises no error, so any error is that of an earlier run. */
+function causesOf(job) {
+  if (job.last_outcome === "timed out") return [outcomeOf(job)];
+  return job.last_error ? [`last error: ${job.last_error}`] : [];
 }
 
 function outcomeOf(job) {

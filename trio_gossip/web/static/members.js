@@ -1,6 +1,7 @@
 // The list of members, and the chosen member.
 
 const STATES = ["alive", "suspect", "failed", "left"];
+const AGES_MS = 1000;
 
 async function refresh() {
   const askedAt = performance.now();
@@ -40,10 +41,8 @@ function makeRows(member) {
   const tags = element("td");
   tags.append(...tagsOf(member).map(makeTag));
   if (!member.tags && member.meta) tags.append(element("span", member.meta, "tag"));
-  const known = isActive(member) && typeof member.round_trip === "number";
-  const time = known ? `${(member.round_trip * 1000).toFixed(1)} ms` : "";
   row.append(name, element("td", member.state, "state"), element("td", member.address), tags,
-    element("td", member.version ?? "", "number"), element("td", time, "number"));
+    element("td", member.version ?? "", "number"), element("td", roundTripOf(member), "number"));
   const rows = [row];
   if (member.since) {
     const cell = element("td");
@@ -57,15 +56,20 @@ function makeRows(member) {
   return rows;
 }
 
+function roundTripOf(member) {
+  const isKnown = isActive(member) && typeof member.round_trip === "number";
+  return isKnown ? `${(member.round_trip * 1000).toFixed(1)} ms` : "";
+}
+
+/** Redraw the list if it has an age such as "5 s ago", which changes without an event. */
+function advanceAges() {
+  if (!document.hidden && find("rows").querySelector(".note")) list();
+}
+
 function handleRowClick(event, name) {
   // Selecting text with the mouse ends in a click too, which must not scroll the text away.
   const isSelecting = !getSelection().isCollapsed && !event.target.closest("button");
   if (!isSelecting) choose(name);
-}
-
-function applyFilter() {
-  list();
-  listJobs();
 }
 
 /** Build a tag button. A click toggles filtering by that tag. */
@@ -74,7 +78,7 @@ function makeTag(tag) {
   made.addEventListener("click", (event) => {
     event.stopPropagation();
     find("filter").value = find("filter").value === tag ? "" : tag;
-    applyFilter();
+    list();
   });
   return made;
 }
@@ -140,6 +144,7 @@ function list() {
 function show() {
   offerGroups();
   list();
+  showFacts();
   const counts = Object.fromEntries(STATES.map((state) => [state, 0]));
   for (const member of members.values()) counts[member.state] += 1;
   fill(find("counts"), STATES.map((state) => {
@@ -147,8 +152,9 @@ function show() {
     item.append(element("b", counts[state]), state);
     return item;
   }));
-  const here = element("b", counts.alive + counts.suspect);
-  fill(find("middle"), [here, new Text(isCutOff() ? "Isolated: this list may be stale." : "members active")]);
+  const active = counts.alive + counts.suspect;
+  const caption = active === 1 ? "member active" : "members active";
+  fill(find("middle"), [element("b", active), new Text(isCutOff() ? "Isolated: this list may be stale." : caption)]);
   report("members");
   draw();
 }
@@ -170,6 +176,7 @@ function choose(name) {
   draw();
   if (name === null) return;
   setText("name", name);
+  showFacts();
   // The response may never come, and another member's history must not stand under this name.
   fill(find("why"), [element("li", "not loaded yet", "none")]);
   showOwnKeys();
@@ -177,6 +184,20 @@ function choose(name) {
   find("close").focus({ preventScroll: true });
   find("detail").scrollIntoView({ block: "nearest" });
   refreshHistory().catch(reconnect);
+}
+
+/** Show the chosen member's columns in its card, because a phone's list has no room for them. */
+function showFacts() {
+  const member = members.get(view.chosen) ?? {}; // it may have been forgotten
+  const facts = { State: member.state, Address: member.address, Version: member.version, "Round trip": roundTripOf(member) };
+  const known = Object.entries(facts).filter(([, text]) => text);
+  fill(find("facts"), known.flatMap(([term, text]) => [element("dt", term), element("dd", text)]));
+}
+
+function closeOnEscape({ key, target }) {
+  if (key !== "Escape" || view.chosen === null) return;
+  if (target.type === "search" && target.value) return; // the key empties the box first
+  closeDetail();
 }
 
 /** Close the chosen member's card, and return to its place in the list. */

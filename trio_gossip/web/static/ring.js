@@ -62,7 +62,8 @@ function fitLabels(context, names, size) {
   context.font = `600 ${LABEL_FONT}`;
   const widthOf = (text) => context.measureText(text).width;
   const room = Math.min(Math.max(0, ...names.map(widthOf)), 0.27 * size - LABEL_GAP);
-  const radius = size / 2 - LABEL_GAP - room;
+  // The top and bottom names need the height of a line, however narrow they are.
+  const radius = size / 2 - LABEL_GAP - Math.max(room, LABEL_LINE);
   const linesMax = Math.max(1, Math.min(4, (2 * Math.PI * (radius + LABEL_GAP)) / names.length / LABEL_LINE));
   const fits = (text) => widthOf(text) <= room;
   for (let letters = 64; ; letters = Math.floor(letters * 0.85)) {
