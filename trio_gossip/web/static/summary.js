@@ -3,7 +3,7 @@
 const NAMES_LISTED = 5;
 const PROBLEMS_SHOWN = 20; // from each source, so that many failing jobs cannot hide a failed member
 const CARD_TITLES = { members: "Members", calls: "Calls", jobs: "Jobs", data: "Data", shared: "Data" };
-const UNKNOWN = "left"; // the grey tone of what could not be found out, which is not counted as a problem
+const UNKNOWN = "left"; // the neutral tone of what could not be found out, which is not counted as a problem
 const DATA_TROUBLES = ["no room", "overloaded", "skipping", "wrong clock"];
 const TROUBLE_CARDS = { "waiting for hosts": "jobs" };
 const TROUBLE_VERBS = { "no room": "has", "wrong clock": "has a", "silent host": "reports a", "wrong quorum": "reports a" };
