@@ -36,7 +36,7 @@ class PageError(Exception):
 
 
 class Browser:
-    """One browser with one page."""
+    """One browser. Its commands go to the tab in front."""
 
     def __init__(self, program: str, profile: Path) -> None:
         theirs_in, self._commands = self._pipe()
@@ -58,12 +58,15 @@ class Browser:
         self.problems: list[str] = []
         """Console errors and uncaught script exceptions from the pages."""
         targets = self.call("Target.getTargets")["targetInfos"]
-        target = next(each["targetId"] for each in targets if each["type"] == "page")
-        attached = self.call("Target.attachToTarget", targetId=target, flatten=True)
-        self._session = attached["sessionId"]
+        self.requests: list[str] = []
+        self.first_tab = next(each["targetId"] for each in targets if each["type"] == "page")
+        self._attach(self.first_tab)
+
+    def _attach(self, tab: str) -> None:
+        self._session = None
+        self._session = self.call("Target.attachToTarget", targetId=tab, flatten=True)["sessionId"]
         for domain in ("Page", "Runtime", "Log", "Network"):
             self.call(f"{domain}.enable")
-        self.requests: list[str] = []
 
     @staticmethod
     def _pipe() -> tuple[int, int]:
@@ -129,6 +132,14 @@ class Browser:
         self.visit("about:blank")
         self.requests: list[str] = []
         self.visit(f"{path.as_uri()}#{fragment}")
+
+    def open_tab(self) -> None:
+        """Open a blank tab, which hides the others."""
+        self.switch_to(self.call("Target.createTarget", url="about:blank")["targetId"])
+
+    def switch_to(self, tab: str) -> None:
+        self._attach(tab)
+        self.call("Page.bringToFront")
 
     def visit(self, address: str) -> None:
         """Navigate to ``address`` and wait until the page has loaded."""

@@ -5,10 +5,12 @@
 // Made once, because toLocaleTimeString would build a format for each row, which is slow.
 const CLOCK = new Intl.DateTimeFormat([], { hour: "numeric", minute: "numeric", second: "numeric", timeZoneName: "short" });
 const TIMEOUT_MS = 5000; // a stopped process keeps its connections open, but never responds
+const TICK_MS = 500;
 
 const find = (id) => document.getElementById(id);
 const members = new Map(); // name -> member record
 const eventTimes = new Map(); // name -> time of its last event
+const requests = new Set(); // the AbortController of each request in progress
 const lastEventAt = (name) => eventTimes.get(name) ?? -Infinity;
 const view = {
   chosen: null, // the name of the member whose card is open
@@ -23,9 +25,12 @@ const view = {
   source: null, // the stream
   heardAt: -Infinity, // the time of its last event
   responders: new Set(), // the names of the members that have responded since it was opened
-  isGone: null, // null until the first connection succeeds or fails
+  isGone: null, // null while the page connects, and does not know yet
+  failures: 0, // the attempts to connect that have failed in a row
   goneSince: "",
-  isRefused: false,
+  cause: "", // "refused", "silent", or empty if the member is not known to be the cause
+  tickedAt: Date.now(),
+  hasLoaded: false,
   retry: null, // a timer
   replay: null, // a timer
 };
@@ -38,9 +43,24 @@ function element(kind, text = "", className = "") {
 }
 
 async function fetchJson(path) {
-  const response = await fetch(path, { cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
-  if (!response.ok) throw new Error(`${path}: ${response.status}`, { cause: response.status });
-  return response.json();
+  const request = new AbortController();
+  // Time is counted in ticks, so that a page that was busy or asleep does not blame the member.
+  let waited = 0;
+  const timer = setInterval(() => {
+    waited += TICK_MS;
+    if (waited >= TIMEOUT_MS) request.abort(new DOMException(path, "TimeoutError"));
+  }, TICK_MS);
+  requests.add(request);
+  try {
+    const response = await fetch(path, { cache: "no-store", signal: request.signal });
+    if (!response.ok) throw new Error(`${path}: ${response.status}`, { cause: response.status });
+    return await response.json();
+  } catch (error) {
+    throw request.signal.reason ?? error; // some browsers report every abort as an AbortError
+  } finally {
+    clearInterval(timer);
+    requests.delete(request);
+  }
 }
 
 /** Build a cell. A narrow table has no head, and shows `heading` in the cell. */

@@ -18,7 +18,7 @@ function dropKey(id) {
 
 function handleKey(event) {
   const id = idOf(event);
-  unconfirmed.delete(id);
+  if (unconfirmed.delete(id)) later(showReplay);
   if (event.value === null) dropKey(id);
   else keys.set(id, event);
   if (event.plane === "shared") later(showSharedKeys);
@@ -31,7 +31,13 @@ function handleKey(event) {
  */
 function expectReplay() {
   for (const id of keys.keys()) unconfirmed.add(id);
+  showReplay();
   watchReplay();
+}
+
+/** Dim the keys while some of them may be outdated. */
+function showReplay() {
+  document.body.classList.toggle("replaying", unconfirmed.size > 0);
 }
 
 /** Drop the keys that were deleted between two streams. Only a pause marks the replay's end. */
@@ -45,6 +51,7 @@ function watchReplay() {
     }
     for (const id of unconfirmed) dropKey(id);
     unconfirmed.clear();
+    later(showReplay);
     later(showSharedKeys);
     later(showOwnKeys);
   }, REPLAY_PAUSE_MS);
