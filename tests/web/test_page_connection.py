@@ -126,6 +126,28 @@ async def test_a_member_that_has_no_room_for_a_stream_is_not_called_silent(
         browser.problems.clear()
 
 
+@pytest.mark.parametrize(
+    ("error", "heard_at", "alert"),
+    [
+        ("TimeoutError", "performance.now()", "although the member responds"),
+        ("TimeoutError", "-Infinity", "has not responded"),
+        ("NetworkError", "performance.now()", "has not responded"),
+    ],
+)
+async def test_a_timeout_does_not_make_a_member_silent_whose_events_arrive(
+    gossip_network, browser, error, heard_at, alert
+):
+    # Requests time out too if the streams of six windows have all of the browser's connections.
+    time_out = f"""{{
+      fetchJson = () => Promise.reject(new DOMException("status", "{error}"));
+      view.heardAt = {heard_at};
+      setGone(true);
+      findCause().then(() => find("gone").innerText);
+    }}"""
+    async with gossip_network.clusters("a") as (a,), open_page(browser, a) as page:
+        assert alert in await page.value(time_out)
+
+
 async def test_a_member_that_has_stopped_behind_a_hidden_tab_is_reported(browser):
     async with agent("a", "--no-control", "--http", "127.0.0.1:0") as (a, _):
         browser.visit(with_token(json.loads(a.lines[0])["http"]))

@@ -114,6 +114,14 @@ async def test_each_condition_is_named_from_its_threshold_on(gossip_network, bro
         assert await summary_of(page, "jobs", [JOB], [waiting]) == "", "a hand-over is no problem"
         assert await summary_of(page, "jobs", [JOB], [waiting], [waiting]) == "has no runner"
 
+        unwatched = f"""{{
+          report("jobs", []);
+          restart();
+          report("jobs", [{json.dumps(waiting)}]);
+          problems.jobs.map((problem) => problem.text);
+        }}"""
+        assert await page.value(unwatched) == ["has no runner"], "it may have waited for long"
+
 
 @pytest.mark.long
 @pytest.mark.sockets
@@ -146,6 +154,20 @@ async def test_the_page_is_green_after_a_start_and_after_a_deploy(gossip_network
             await old.leave()
             await page.shows("left since", "#rows")
             await page.value("Promise.all(POLLED.map((action) => action()))")
+            assert await page.each("#verdict", "innerText") == ["No problems seen by a"]
+
+
+@pytest.mark.long
+@pytest.mark.sockets
+async def test_a_rare_job_is_no_problem_between_its_runs(gossip_network, browser):
+    async with gossip_network.clusters("a") as (a,):
+        for key in ("has-run", "has-never-run"):
+            a.add_cron(key, "@yearly", trio.lowlevel.checkpoint)
+        await gossip_network.run_for(1)
+        await a.trigger_job("has-run")
+        await gossip_network.run_for(int(constant("UNSUCCESSFUL_SECONDS")) + 60)
+        async with open_page(browser, a) as page:
+            assert await page.each("#job-counts", "innerText") == ["2 scheduled"]
             assert await page.each("#verdict", "innerText") == ["No problems seen by a"]
 
 

@@ -28,7 +28,7 @@ const view = {
   isGone: null, // null while the page connects, and does not know yet
   failures: 0, // the attempts to connect that have failed in a row
   goneSince: "",
-  cause: "", // "refused", "silent", or empty if the member is not known to be the cause
+  cause: "", // "refused", "silent", "responds", or empty while it is unknown
   tickedAt: Date.now(),
   hasLoaded: false,
   retry: null, // a timer
