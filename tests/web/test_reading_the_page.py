@@ -87,6 +87,20 @@ async def test_a_job_shows_its_timeout_and_marks_an_error_that_is_cut(gossip_net
             assert await page.each("#job-rows .failed td:first-child", "innerText") == ["slow"]
 
 
+async def test_a_click_on_a_tag_shows_the_jobs_of_its_members(gossip_network, browser):
+    async with (
+        gossip_network.cluster("a", tags={"zone": "A"}) as a,
+        gossip_network.cluster("b", tags={"zone": "AB"}, join=["a"]) as b,
+    ):
+        for member, key in [(a, "both"), (b, "both"), (a, "of-a"), (b, "of-b")]:
+            member.add_singleton(key, trio.sleep_forever)
+        await gossip_network.run_for(10)
+        async with open_page(browser, a) as page:
+            for keys in (["both", "of-a"], ["both", "of-a", "of-b"]):  # the second click undoes it
+                await page.value("document.querySelector('#rows .tag').click()")
+                assert await page.each("#job-rows .alive td:first-child", "innerText") == keys
+
+
 async def test_on_a_phone_a_card_has_the_hidden_columns_and_escape_closes_it(
     gossip_network, browser
 ):

@@ -16,12 +16,14 @@ async function refreshJobs() {
   report("jobs", jobs);
 }
 
-/** Render the jobs that match their search box. */
+/** Render the jobs that match their search box. A tag finds those that members with it offer or run. */
 function listJobs() {
   const { jobs } = view;
-  const wanted = find("search-jobs").value.trim().toLowerCase();
+  const wanted = find("search-jobs").value.trim();
+  const tagged = new Set([...members.values()].filter((member) => tagsOf(member).includes(wanted)).map(({ name }) => name));
+  const isOfTagged = (job) => job.offers.some((name) => tagged.has(name)) || job.runners.some(({ name }) => tagged.has(name));
   const text = (job) => [job.key, job.tag, job.state, job.problem, job.last_outcome, job.last_error, job.last_message, ...job.runners.map(({ name }) => name)].join(" ");
-  const found = jobs.filter((job) => text(job).toLowerCase().includes(wanted));
+  const found = jobs.filter((job) => isOfTagged(job) || text(job).toLowerCase().includes(wanted.toLowerCase()));
   const shown = bounded(found, "more-jobs", {
     advice: "search above for a key or a runner",
     filtered: jobs.length - found.length,

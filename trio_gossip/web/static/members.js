@@ -72,13 +72,15 @@ function handleRowClick(event, name) {
   if (!isSelecting) choose(name);
 }
 
-/** Build a tag button. A click toggles filtering by that tag. */
+/** Build a tag button. A click toggles filtering the members and their jobs by that tag. */
 function makeTag(tag) {
   const made = keyed(element("button", tag, "tag"), tag);
   made.addEventListener("click", (event) => {
     event.stopPropagation();
-    find("filter").value = find("filter").value === tag ? "" : tag;
+    const wanted = find("filter").value === tag ? "" : tag;
+    for (const id of ["filter", "search-jobs"]) find(id).value = wanted;
     list();
+    listJobs();
   });
   return made;
 }
