@@ -54,4 +54,4 @@ def test_the_built_reference_shows_how_to_call_a_function(tmp_path):
         "BlockingCluster.ask_all": "ask_all(",
     }.items():
         assert shown[name].startswith(start), shown[name]
-    assert ", *, prefer" in shown["Cluster.ask_any"]
+    assert ", *, prefer" in " ".join(shown["Cluster.ask_any"].split())

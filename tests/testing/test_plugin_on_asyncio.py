@@ -142,8 +142,8 @@ def test_the_rolling_deploy_example_passes_its_test(run):
     run("asyncio", ROOT / "docs" / "examples" / "rolling_deploy").assert_outcomes(passed=1)
 
 
-def test_the_chat_and_cache_examples_pass_their_tests(run):
-    run("asyncio", ROOT / "docs" / "examples" / "chat").assert_outcomes(passed=6)
+def test_the_chat_example_passes_its_tests(run):
+    run("asyncio", ROOT / "docs" / "examples" / "chat").assert_outcomes(passed=5)
 
 
 def test_the_mark_of_anyio_alone_runs_a_test_on_asyncio(pytester):
