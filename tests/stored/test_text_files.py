@@ -34,6 +34,14 @@ def test_a_key_file_has_its_keys_and_keeps_the_retired_and_former_ones(tmp_path,
     assert ring.snapshot.former == (retired.id,)
 
 
+def test_a_key_file_tells_an_unconfirmed_removal_from_a_seen_one(tmp_path):
+    ring = Keyring.load(copy_sample("keys_unconfirmed.txt", tmp_path / "keys"))
+    assert ring.list() == (Key(b"\x01" * 32), Key(b"\x02" * 32))
+    removed, given_up = Key(b"\x04" * 32), Key(b"\x05" * 32)
+    assert ring.snapshot.former == (given_up.id, removed.id)
+    assert ring.snapshot.unconfirmed == (given_up.id,)
+
+
 def test_a_scenario_has_every_step_and_setting():
     path = SAMPLES / "scenario.json"
     written = json.loads(path.read_bytes())
