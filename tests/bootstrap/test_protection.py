@@ -216,8 +216,13 @@ async def test_a_member_that_starts_during_a_logout_admits_later_ones(become_use
 
 
 @pytest.mark.long
-async def test_a_member_that_starts_while_the_key_is_missing_joins(become_user, monkeypatch):
+@pytest.mark.parametrize("is_rejected_late", [False, True])
+async def test_a_member_that_starts_while_the_key_is_missing_joins(
+    become_user, monkeypatch, is_rejected_late
+):
     monkeypatch.setattr(user_key, "RESTORE_SECONDS", 1.0)
+    if is_rejected_late:
+        monkeypatch.setattr(first_join, "JOIN_SECONDS", 0)
     async with member("a") as a:
         (user_key.UserKey.load().folders[0] / "user.key").unlink()
         async with member("b", join=[a.local.address]) as b:

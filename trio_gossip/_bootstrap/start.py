@@ -11,7 +11,12 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from trio_gossip._bootstrap.first_join import first_join
-from trio_gossip._bootstrap.protection import check_accepted, check_join_accepted, fatal_rejection
+from trio_gossip._bootstrap.protection import (
+    check_accepted,
+    check_join_accepted,
+    fatal_rejection,
+    rejoin_with_older_key,
+)
 from trio_gossip._model.errors import ClusterStoppedError, ConfigError, GossipError
 from trio_gossip._util.logs import get_logger
 
@@ -86,7 +91,12 @@ async def _wait_for_keys(member: Cluster[Any], plan: MemberPlan) -> None:
         # While the join is under way, another seed may still accept the member.
         return not readiness.first_join.is_under_way and fatal_rejection(member, plan) is not None
 
-    await readiness.wait_while(lambda: features.key_gate.is_awaited and not is_rejected())
+    def is_waiting() -> bool:
+        return features.key_gate.is_awaited and not is_rejected()
+
+    await readiness.wait_while(is_waiting)
+    await rejoin_with_older_key(member, plan)  # a slow seed's rejection may have ended the wait
+    await readiness.wait_while(is_waiting)
 
 
 async def wait_for_start(member: Cluster[Any], plan: MemberPlan, seconds: float) -> None:
