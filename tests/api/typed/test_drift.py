@@ -8,7 +8,7 @@ from typing import Annotated
 from uuid import UUID
 
 import pytest
-from pydantic import AfterValidator, Field, create_model
+from pydantic import AfterValidator, BaseModel, Field, create_model, model_validator
 
 from trio_gossip._api.typed.conversion import Codec
 
@@ -114,3 +114,26 @@ def test_a_validator_that_swaps_items_or_adds_a_little_is_always_refused(kind, v
     for value in values:
         with pytest.raises(TypeError, match="x: it changes each time"):
             codec.dump(value)
+
+
+class Price(BaseModel):
+    amount: float
+
+    @model_validator(mode="after")
+    def from_cents(self):
+        self.amount /= 100
+        return self
+
+
+@pytest.mark.parametrize(
+    ("kind", "cents"),
+    [
+        (Annotated[float, AfterValidator(lambda cents: cents / 100)], 1999),
+        (Price, {"amount": 1999}),
+    ],
+)
+def test_a_large_number_hides_no_change_by_a_validator_that_does_not_see_it(kind, cents):
+    model = create_model("Sale", row=(tuple[float, kind], ...))
+    nanoseconds = 1.8e18
+    with pytest.raises(TypeError, match="it changes each time"):
+        Codec(model, "it").dump(model(row=(nanoseconds, cents)))

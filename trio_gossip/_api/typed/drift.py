@@ -16,7 +16,7 @@ from math import isclose, isfinite
 from typing import TYPE_CHECKING, Any, Final
 
 from trio_gossip._api.typed.round_trip import Change, Comparison, in_order_of
-from trio_gossip._api.typed.shapes import items_of
+from trio_gossip._api.typed.shapes import has_fields, items_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -49,6 +49,8 @@ class _LooseComparison(Comparison):
         outer = self._scale
         if items := items_of(sent):
             self._scale = _largest_float(items)
+        elif place.has_function or has_fields(sent.__class__):
+            self._scale = 0.0  # an item's own validator does not see the numbers around it
         change = super().find(sent, read, place, may_change=may_change)
         self._scale = outer
         return change
