@@ -52,6 +52,7 @@ LAST_APPLIES = {
     "simulate --seed": "1 2",
     "simulate --trace": "a b",
     "state get --member": "a b",
+    "token --link": "a b",
 }
 """Options that are repeated in order to override a value, such as that of a wrapper script."""
 
