@@ -56,6 +56,8 @@ def values_of(kind, validator, draw, **fields):
     [
         (list[int], distinct, numbers),
         (list[int], distinct, lambda _: [0, 8]),
+        (list[int], distinct, lambda rng: [8 * number + 7 for number in numbers(rng, 2)]),
+        (list[int], distinct, lambda rng: [8 * number + 7 for number in numbers(rng, 3)]),
         (FOUR, distinct, numbers),
         (tuple[int, ...], distinct, numbers),
         (list[int], lambda items: list(set(items) - {0} | {8}), numbers),
@@ -114,6 +116,19 @@ def test_a_validator_that_swaps_items_or_adds_a_little_is_always_refused(kind, v
     for value in values:
         with pytest.raises(TypeError, match="x: it changes each time"):
             codec.dump(value)
+
+
+@pytest.mark.parametrize("items", [[1, 2], [2, 1], [1, 2, 3], [3, 2, 1], [0, 8, 16], [5, 1, 9, 2]])
+@pytest.mark.parametrize(
+    "validator",
+    [
+        lambda items: list(dict.fromkeys(reversed(items))),
+        lambda items: list(dict.fromkeys(items))[::-1],
+    ],
+)
+def test_a_validator_that_removes_repeats_may_not_reverse_the_items_too(validator, items):
+    with pytest.raises(TypeError, match="it changes each time"):
+        Codec(Annotated[list[int], AfterValidator(validator)], "it").dump(items)
 
 
 class Price(BaseModel):

@@ -4,7 +4,8 @@ Validators run on both sides, so they must keep their own results. Two differenc
 doing, and show for only some values: rounding, and the order that a ``set`` gives to its items.
 
 One value cannot tell that order from a validator that swaps two coordinates. So a reordered list is
-read once more with repeated items, which only a validator that treats it as a set removes.
+read once more with repeated items, which a validator that treats it as a set removes. One that
+removes them and also reverses the list shows itself by reversing other orders too.
 """
 
 from __future__ import annotations
@@ -26,6 +27,12 @@ if TYPE_CHECKING:
 _FLOAT_ROUNDING: Final = 1e-13
 _DECIMAL_ROUNDING: Final = Decimal("1e-25")
 """The relative errors that count as rounding: the last three of 16 and of 28 digits."""
+
+_ORDERS: Final[tuple[Callable[[Any], Any], ...]] = (
+    lambda items: items,
+    lambda items: items[::-1],
+    lambda items: items[1:] + items[:1],
+)
 
 _DRIFT: Final = "it changes each time that it is read; a validator or hook must keep its own result"
 
@@ -96,7 +103,16 @@ def find_drift(
     def arrives_as(value: object, expected: object) -> bool:
         return _LooseComparison(data).find(expected, cross(value), place) is None
 
+    def reverses(order: Callable[[Any], Any]) -> bool:
+        expected = edited(lambda items: order(items)[::-1])
+        return Comparison(data, exact=True).find(expected, cross(edited(order)), place) is None
+
+    change = Comparison(data, exact=True).find(read, again, place)
+    drift = Change(_DRIFT, change.path if change else ())
     with suppress(Exception):  # a validator may raise anything
+        if all(map(reverses, _ORDERS)) and not all(map(_set_reverses, comparison.reordered)):
+            return drift
+    with suppress(Exception):
         # Each end has two equal items, so picking by position cannot restore the list.
         if arrives_as(edited(lambda items: items[:1] + items + items[:1] * 2), read):
             return None
@@ -104,8 +120,12 @@ def find_drift(
         repeated = edited(lambda items: items[:1] * 2 + items[2:])
         if arrives_as(repeated, edited(lambda items: items[:1] + items[2:])):
             return None
-    change = Comparison(data, exact=True).find(read, again, place)
-    return Change(_DRIFT, change.path if change else ())
+    return drift
+
+
+def _set_reverses(items: Any) -> bool:
+    """Return whether a set reverses these items in each order, as it may if they collide in it."""
+    return all(list(set(order(items))) == list(order(items)[::-1]) for order in _ORDERS)
 
 
 def _largest_float(items: Iterable[object]) -> float:
