@@ -263,6 +263,20 @@ async def test_a_member_that_is_slow_to_say_that_it_is_not_ready_gets_its_warnin
     assert "not ready (loading)" in done.stderr
 
 
+@pytest.mark.parametrize(("kind", "is_warned"), [("alone", True), ("slow", False)])
+async def test_a_list_from_a_member_without_its_seeds_does_not_pass_for_the_clusters(
+    path, kind, is_warned
+):
+    async def respond(request, *_):
+        info = {"is_ready": True, "trouble": {"kind": kind, "text": "the reason"}}
+        return rows_of(info) if request == "info" else ()
+
+    async with serving(path, respond):
+        done = await command("shared", "list", "--control", path)
+    assert (done.exit_code, "the reason" in done.stderr) == (0, is_warned)
+    assert "the reason" not in done.stdout
+
+
 async def test_ask_does_not_deny_that_a_member_whose_call_failed_has_the_tag(path):
     async def respond(*_):
         return [("c", "c: the call failed")]

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import click
 
 from trio_gossip._control.wire import ControlWireError, tree_from
-from trio_gossip.cli.control.client import ask, iter_rows
+from trio_gossip.cli.control.client import ask, iter_rows, part_of
 from trio_gossip.cli.control.output import warn
 
 if TYPE_CHECKING:
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def warn_if_unready(control: str, as_json: bool) -> None:
-    """Warn if a member says that it is not ready.
+    """Warn if a member says that it is not ready, or that none of its seeds responds.
 
     Raises:
         BadInputError: No member responded.
@@ -25,12 +25,15 @@ def warn_if_unready(control: str, as_json: bool) -> None:
         info = tree_from(iter_rows(control, "info"))
     except (click.ClickException, ControlWireError):
         return  # left to the command's own request
+    trouble = part_of(info, "trouble")
     if info.get("is_ready") is False:
         warn(
             f"the member is not ready ({info.get('cause')}), so the result may be incomplete or"
             " stale; try again when it is ready, or choose another with --control",
             as_json,
         )
+    elif trouble.get("kind") == "alone":  # it is ready, although its silent seeds may have keys
+        warn(f"the result may be incomplete: {trouble.get('text')}", as_json)
 
 
 def warn_of_odd_removals(control: str, as_json: bool, removed: Iterable[str]) -> None:
