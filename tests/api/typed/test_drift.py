@@ -152,3 +152,10 @@ def test_a_large_number_hides_no_change_by_a_validator_that_does_not_see_it(kind
     nanoseconds = 1.8e18
     with pytest.raises(TypeError, match="it changes each time"):
         Codec(model, "it").dump(model(row=(nanoseconds, cents)))
+
+
+def test_a_large_number_hides_no_change_by_the_validator_of_its_container():
+    from_cents = AfterValidator(lambda row: (row[0], row[1] / 100))
+    model = create_model("Sale", row=(Annotated[tuple[float, float], from_cents], ...))
+    with pytest.raises(TypeError, match="it changes each time"):
+        Codec(model, "it").dump(model(row=(1.7e18, 1999)))

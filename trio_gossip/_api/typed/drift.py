@@ -28,6 +28,11 @@ _FLOAT_ROUNDING: Final = 1e-13
 _DECIMAL_ROUNDING: Final = Decimal("1e-25")
 """The relative errors that count as rounding: the last three of 16 and of 28 digits."""
 
+_NEIGHBOUR_ROUNDING_MAX: Final = 1e-9
+"""The largest error that a number's neighbours excuse. Without a limit, a time in nanoseconds would
+excuse any change to a price beside it.
+"""
+
 _ORDERS: Final[tuple[Callable[[Any], Any], ...]] = (
     lambda items: items,
     lambda items: items[::-1],
@@ -140,7 +145,8 @@ def _is_rounded(one: object, other: object, scale: float) -> bool:
     A distance from a mean may be almost 0, but has the rounding error of the numbers around it.
     """
     if isinstance(one, float) and isinstance(other, float):
-        return isclose(one, other, rel_tol=_FLOAT_ROUNDING, abs_tol=scale * _FLOAT_ROUNDING)
+        excused = min(scale * _FLOAT_ROUNDING, _NEIGHBOUR_ROUNDING_MAX)
+        return isclose(one, other, rel_tol=_FLOAT_ROUNDING, abs_tol=excused)
     if isinstance(one, Decimal) and isinstance(other, Decimal):
         are_finite = one.is_finite() and other.is_finite()
         return are_finite and abs(one - other) <= abs(one) * _DECIMAL_ROUNDING
