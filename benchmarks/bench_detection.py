@@ -24,26 +24,19 @@ Real processes on loopback:
   - --stop (five minutes): Pause a member with SIGSTOP for 2, 5 and 9 s, ten
     times each. "declared failed" counts the pauses after which at least one
     member had declared the paused member failed.
-  - --returns: Kill a member and restart it immediately.
-  - --starve: Run --hogs busy loops per core for a minute. --member-nice 10
-    makes the starvation worse. "worst wake-up" is the longest timer delay of
-    any member since its start.
   - --idle: Count packets, bytes and CPU time of idle members, after 25 s in
     which gossip about the joins dies down. Bytes exclude UDP and IP headers.
     CPU time comes from the kernel.
 
-Network namespaces (--netns; needs root and nftables; half an hour):
+Network namespaces (--netns; needs root and nftables; five minutes):
   Each host is a network namespace with one member of each cluster. The hosts
   share a bridge in a namespace of its own. All namespaces are removed at the
-  end, also after Ctrl-C. Packet loss and partitions are nftables rules on the
+  end, also after Ctrl-C. Blackouts and partitions are nftables rules on the
   bridge, since few small kernels have netem.
 
   - "cable out" takes a host's link down. Nothing comes back, and after some
     seconds its neighbours cannot even resolve its address.
-  - "one cannot reach half" drops what one host sends to half of the others. No
-    member has failed.
-  - A "deaf" host receives nothing. It may be declared failed, but no other
-    host may.
+  - A "blackout" cuts off one host, or all, for 3 s. No member should fail.
   - "recovered" counts from the end of the fault. A cluster that has not
     converged 45 s later counts as "never", and its lost members are restarted.
 
@@ -131,7 +124,7 @@ from typing import Any
 import attrs
 from common import harness
 from common.namespaces import NoNamespacesError
-from detection import cuts, idle, kills, returns, starving, stops
+from detection import cuts, idle, kills, stops
 from detection.arena import Arena, Host, open_arenas
 from detection.compared import broadcasts, faults, start
 from detection.compared.plan import Plan
@@ -164,8 +157,6 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--quick", action="store_true", help="run briefly, as a smoke test")
     part = parser.add_mutually_exclusive_group()
     part.add_argument("--stop", action="store_true", help="pause members with SIGSTOP")
-    part.add_argument("--returns", action="store_true", help="kill and restart immediately")
-    part.add_argument("--starve", action="store_true", help="starve the members of CPU time")
     part.add_argument("--idle", action="store_true", help="measure the cost of idle members")
     part.add_argument("--netns", action="store_true", help="inject network faults (needs root)")
     part.add_argument(
@@ -194,13 +185,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument(
         "--seconds",
         type=float,
-        help="duration of --starve or --idle (default 60), or broadcasts (10)",
-    )
-    parser.add_argument("--hogs", type=int, default=2, help="busy loops per core (--starve)")
-    parser.add_argument("--hog-nice", type=int, default=0, help="niceness of the busy loops")
-    parser.add_argument("--member-nice", type=int, default=0, help="niceness of members (--starve)")
-    parser.add_argument(
-        "--loss-seconds", type=float, help="duration of 5%% loss (--netns; default 600)"
+        help="duration of --idle (default 60), or broadcasts (10)",
     )
     parser.add_argument(
         "--case",
@@ -264,21 +249,13 @@ def on_loopback(options: argparse.Namespace) -> None:
     seconds = options.seconds or (5.0 if options.quick else 60.0)
     count = options.kills or (2 if options.quick else 20)
     found: dict[str, Any] = {}
-    prefix = ("nice", "-n", str(options.member_nice)) if options.starve else ()
     parameters = {"nodes": n, "seed": options.seed}
     harness.describe_run("Failure detection: one process per member, on loopback", parameters)
-    with clusters(options, n, prefix=prefix) as arenas:
+    with clusters(options, n) as arenas:
         if options.stop:
             lengths = (1.0,) if options.quick else stops.STOPS
             found["stops"] = stops.stop_all(arenas, times, lengths)
             stops.report_stops(found["stops"])
-        elif options.returns:
-            found["returns"] = returns.return_all(arenas, times)
-            returns.report_returns(found["returns"])
-        elif options.starve:
-            rows = starving.starve(arenas, seconds, options.hogs, options.hog_nice)
-            found["starving"] = rows
-            starving.report_starving(rows, seconds)
         elif options.idle:
             settle = 3.0 if options.quick else idle.SETTLE_SECONDS
             measures = idle.rest(arenas, seconds, settle)
@@ -299,8 +276,7 @@ def in_namespaces(options: argparse.Namespace) -> None:
         return
     n = options.nodes or (4 if options.quick else HOSTS)
     times = options.times or (1 if options.quick else 5)
-    seconds = options.loss_seconds or (5.0 if options.quick else 600.0)
-    parameters = {"hosts": n, "times": times, "seed": options.seed, "loss seconds": seconds}
+    parameters = {"hosts": n, "times": times, "seed": options.seed}
     harness.describe_run("Failure detection: hosts in network namespaces", parameters)
     with Network(n) as network, clusters(options, n, network.hosts) as arenas:
         all_cuts = cuts.Cuts(network, arenas)
@@ -308,11 +284,7 @@ def in_namespaces(options: argparse.Namespace) -> None:
             all_cuts.rest(3.0 if options.quick else 60.0)
             all_cuts.blackout(times, everybody=False)
             all_cuts.blackout(times, everybody=True)
-            if not options.quick:
-                all_cuts.one_way(times)
-                all_cuts.deaf(1)
             all_cuts.gone(min(times, n))
-            all_cuts.lose(0.05, seconds)
         finally:
             cuts.report_cuts(all_cuts.rows, n)
     finish(options, {"cuts": all_cuts.rows, "samples": all_cuts.samples})
@@ -347,12 +319,12 @@ def compare(options: argparse.Namespace) -> None:
 
 @contextmanager
 def clusters(
-    options: argparse.Namespace, n: int, hosts: Sequence[Host] = (), prefix: Sequence[str] = ()
+    options: argparse.Namespace, n: int, hosts: Sequence[Host] = ()
 ) -> Iterator[list[Arena]]:
     """Start a converged cluster for each contender, and kill all of them on exit."""
     with (
         contenders(options) as available,
-        open_arenas(available, n, options.seed, hosts, prefix) as arenas,
+        open_arenas(available, n, options.seed, hosts) as arenas,
     ):
         yield arenas
 

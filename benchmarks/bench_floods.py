@@ -1,11 +1,10 @@
 """Measure how a member copes with floods, and check for false suspicions.
 
-For each kind of flood, a new cluster of four members starts on loopback, first
-encrypted ("sealed") and then unencrypted ("plain"). The flooded member has its
-own process, and the other three share one. In each process, the members send
-500 messages per second, which are recorded below the encryption layer during a
-calm period. Then a third process floods the member, and a short idle period
-follows.
+For each kind of flood, a new, encrypted cluster of four members starts on
+loopback. The flooded member has its own process, and the other three share one.
+In each process, the members send 500 messages per second, which are recorded
+below the encryption layer during a calm period. Then a third process floods the
+member, and a short idle period follows.
 
 The flooder sends from its own loopback addresses (127.1.0.1 and up), because
 each host has its own share of the stream slots. Flooder and victim are pinned
@@ -90,9 +89,7 @@ def main() -> None:
         metavar="KIND",
         help="run only this flood (repeatable): %(choices)s",
     )
-    which = parser.add_mutually_exclusive_group()
-    which.add_argument("--plain", action="store_true", help="run only the unencrypted cluster")
-    which.add_argument("--sealed", action="store_true", help="run only the encrypted cluster")
+    parser.add_argument("--plain", action="store_true", help="flood an unencrypted cluster instead")
     parser.add_argument("--seconds", type=float, help="duration of each flood (default 8)")
     parser.add_argument("--calm", type=float, help="seconds before each flood (default 3)")
     parser.add_argument("--rate", type=float, default=500.0, help="recorded messages per second")
@@ -110,14 +107,12 @@ def main() -> None:
         f"flooder on core {cores[-1]}, flooded member on core {cores[0]}, three members on all "
         f"{len(cores)}; members have the default SO_RCVBUF"
     )
-    for is_sealed in (True, False):
-        if (options.plain and is_sealed) or (options.sealed and not is_sealed):
-            continue
-        results = []
-        for kind in options.only:
-            print_note(f"{'sealed' if is_sealed else 'plain'}: {KINDS[kind]}")
-            results.append(flood(kind, is_sealed, cores, options))
-        report("sealed" if is_sealed else "plain", results, is_sealed=is_sealed)
+    is_sealed = not options.plain
+    results = []
+    for kind in options.only:
+        print_note(KINDS[kind])
+        results.append(flood(kind, is_sealed, cores, options))
+    report("sealed" if is_sealed else "plain", results, is_sealed=is_sealed)
     harness.finish()
 
 

@@ -1,10 +1,10 @@
 """Measure singleton jobs: handover gaps, packets and CPU time.
 
-Real clusters run in one process, on the test kit's network (0.2 to 1 ms each
-way) with virtual time. Every member offers every job. Each size runs twice,
-with and without jobs, through the same phases of ten seconds each: all members
-offer their jobs (start); nothing happens (rest); one member leaves (leave);
-that member joins again (join).
+Real, encrypted clusters run in one process, on the test kit's network (0.2 to
+1 ms each way) with virtual time. Every member offers every job. Each size runs
+twice, with and without jobs, through the same phases of ten seconds each: all
+members offer their jobs (start); nothing happens (rest); one member leaves
+(leave); that member joins again (join).
 
 A handover gap is the virtual time between the end of a job on one member and
 its start on the next. Packets and CPU time are per member and phase. CPU time
@@ -29,6 +29,7 @@ from common import harness
 
 from trio_gossip import Cluster
 from trio_gossip.testing import GossipNetwork
+from trio_gossip_transports import Keyring
 
 PHASE_SECONDS = 10.0
 """Virtual seconds of each phase."""
@@ -83,7 +84,8 @@ class Run:
     async def play(self) -> None:
         """Run all phases."""
         names = [f"m{number:03}" for number in range(self.members)]
-        async with self.network.clusters(*names) as clusters, trio.open_nursery() as nursery:
+        members = self.network.clusters(*names, keyring=Keyring([bytes(32)]))
+        async with members as clusters, trio.open_nursery() as nursery:
             await self.network.run_for(PHASE_SECONDS)
             with self.phase("start"):
                 for cluster in clusters:
@@ -145,13 +147,13 @@ def main() -> None:
         type=int,
         action="append",
         metavar=("JOBS", "MEMBERS"),
-        help="size to run, repeatable (default 1000 30 and 100 300)",
+        help="size to run, repeatable (default 100 10)",
     )
-    parser.add_argument("--runs", type=int, default=1, help="seeds for each size")
+    parser.add_argument("--runs", type=int, default=3, help="seeds for each size (default 3)")
     parser.add_argument("--leases", action="store_true", help="run every job with majority_of")
     parser.add_argument("--quick", action="store_true", help="run briefly, as a smoke test")
     options = parser.parse_args()
-    sizes = options.size or [(1000, 30), (100, 300)]
+    sizes = options.size or [(100, 10)]
     if options.quick:
         sizes = [(20, 4)]
         options.runs = 1

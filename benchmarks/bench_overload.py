@@ -12,7 +12,7 @@ from 16 callers in that process, since real surges come from many workers.
                    call that failed. The run gives up after 20 s.
   Declared failed: The rounds in which the caller saw a member declared failed.
 
-Each server runs with its default limit and with a small one, which for grpc.aio
+Each server runs with its default limit. --limits sets others, which for grpc.aio
 is maximum_concurrent_rpcs. The two kinds "to_thread" are async handlers that
 compute in a thread. Each round has new processes. It needs two idle cores.
 trio-gossip encrypts its traffic, and grpc.aio does not.
@@ -106,7 +106,7 @@ def main():
     )
     add = parser.add_argument
     add("--kinds", nargs="+", choices=SERVERS, default=list(SERVERS), help="servers to run")
-    add("--limits", nargs="+", type=int, default=[0, 8], help="limits; 0 is the default (0 8)")
+    add("--limits", nargs="+", type=int, default=[0], help="limits; 0 is the default (0)")
     add("--callers", nargs="+", type=int, default=[1, 16], help="numbers of callers (1 16)")
     add("--milliseconds", type=float, default=20, help="CPU time of a call (20)")
     add("--timeout", type=float, default=1, help="timeout of a call in seconds (1)")

@@ -1,7 +1,9 @@
 """Measure cluster.replicate: loading beside plain TCP, and deltas beside a topic.
 
-The link, the processes and the requirements are those of bench_far.py. Each
-round has a new link and new processes, and the contenders take turns.
+Each contender has two asyncio processes, in two network namespaces. A relay
+between them delays packets and limits their rate. This needs root, iproute2
+and /dev/net/tun. The members encrypt and use profile="wan"; plain TCP does not
+encrypt. Each round has a new link and new processes, and contenders take turns.
 
   far, slow: A member that has joined calls replicate, and loads random bytes
              over a round trip of 150 ms, at 100 or 1 Mbit/s. Plain TCP

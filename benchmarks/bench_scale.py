@@ -6,6 +6,7 @@
 
 Sixteen members share a host. The load of one member does not depend on the size of the cluster,
 except in ``cache`` (``--rate`` messages in total) and ``chat`` (the rooms are shared out).
+The members encrypt their traffic. Bytes are counted before that.
 
 Workloads (join them with ``+`` to run them together):
     none      Membership alone.
@@ -89,7 +90,6 @@ def main():
     )
     parser.add_argument("--profile", default="lan", choices=["lan", "safe"])
     parser.add_argument("--seed", type=int, default=0)
-    parser.add_argument("--keys", action="store_true", help="encrypt the traffic")
     parser.add_argument("--quick", action="store_true", help="a smoke test")
     options = parser.parse_args()
     if options.quick:

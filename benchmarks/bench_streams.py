@@ -1,7 +1,8 @@
 """Measure streaming calls, compared with the server streaming of grpc.aio.
 
-Each contender has two asyncio processes on loopback, without encryption. CPU
-time and memory are those of both processes. The reader checks every item.
+Each contender has two asyncio processes on loopback. trio-gossip encrypts its
+traffic, and grpc.aio does not. CPU time and memory are those of both processes.
+The reader checks every item.
 
   rate:   One stream of 20-byte items, as fast as possible.
   paced:  100 streams of 30 such items a second, evenly spread in time.
@@ -30,6 +31,7 @@ from common.harness import Measure, describe_run, finish, print_measures
 from common.processes import Children
 
 from trio_gossip import StreamCall, open_member
+from trio_gossip_transports import Keyring
 
 GRPC = "grpc.aio"
 TYPED = StreamCall("typed", dict[str, float], str)
@@ -67,8 +69,8 @@ async def open_ours(kind, address):
 
     name = "caller" if address else "server"
     seeds = [address] if address else []
-    # The other contender does not encrypt either.
-    async with open_member(name, bind="127.0.0.1:0", join=seeds, plain=True) as cluster:
+    keyring = Keyring([bytes(range(32))])
+    async with open_member(name, bind="127.0.0.1:0", join=seeds, keyring=keyring) as cluster:
         cluster.answers("plain")(plain)
         cluster.answers(TYPED)(typed)
         await cluster.wait_member("server")

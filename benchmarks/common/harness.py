@@ -10,8 +10,7 @@ import os
 import platform
 import statistics
 import sys
-import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -27,7 +26,7 @@ for folder in (ROOT / "transports", ROOT):
 
 @attrs.frozen
 class Measure:
-    """Samples of one quantity, and the figures to compare them with.
+    """Samples of one quantity, and its target.
 
     Attributes:
         what: Name of the quantity, with the method where that matters.
@@ -35,7 +34,6 @@ class Measure:
         samples: One value per round, member or event; empty if nothing was observed.
         aim: The project's own target, or None for a figure that only explains others.
         at_least: Whether higher values are better.
-        memberlist: The figure of hashicorp/memberlist and its conditions, as text.
         by_mean: Whether to judge the mean, used where memberlist's own figure is a mean.
     """
 
@@ -44,7 +42,6 @@ class Measure:
     samples: Sequence[float]
     aim: float | None = None
     at_least: bool = False
-    memberlist: str = ""
     by_mean: bool = False
 
     @property
@@ -70,13 +67,13 @@ def describe_run(title: str, parameters: dict[str, object]) -> None:
 
 
 def print_measures(title: str, measures: Sequence[Measure]) -> None:
-    """Print a table with the statistics, target and memberlist figure of each measure."""
-    head = ("", "unit", "min", "median", "mean", "p90", "max", "n", "target", "", "memberlist")
+    """Print a table with the statistics and target of each measure."""
+    head = ("", "unit", "min", "median", "mean", "p90", "max", "n", "target", "")
     rows = [head, *(_row(measure) for measure in measures)]
     widths = [max(len(row[at]) for row in rows) for at in range(len(head))]
     print(f"\n{title}")
     for number, row in enumerate(rows):
-        left = {0, 1, 9, 10}
+        left = {0, 1, 9}
         cells = (
             cell.ljust(width) if at in left else cell.rjust(width)
             for at, (cell, width) in enumerate(zip(row, widths, strict=True))
@@ -95,16 +92,6 @@ def finish() -> None:
 def print_note(text: str) -> None:
     """Print a progress line to standard error, so that the tables can be piped separately."""
     print(f"... {text}", file=sys.stderr, flush=True)
-
-
-def cpu_microseconds(work: Callable[[], object], turns: int) -> float:
-    """Run ``work``, which does ``turns`` iterations, and return CPU microseconds per iteration.
-
-    Unlike wall time, CPU time excludes the time that other programs use.
-    """
-    before = time.thread_time_ns()
-    work()
-    return (time.thread_time_ns() - before) / turns / 1000
 
 
 def percentile(samples: Sequence[float], share: float) -> float:
@@ -130,10 +117,7 @@ def _row(measure: Measure) -> tuple[str, ...]:
     if measure.aim is not None:
         aim = f"{'>=' if measure.at_least else '<='} {format_number(measure.aim)}"
     count = str(len(samples))
-    return (
-        *(measure.what, measure.unit, *numbers, count),
-        *(aim, measure.verdict, measure.memberlist),
-    )
+    return (measure.what, measure.unit, *numbers, count, aim, measure.verdict)
 
 
 def format_number(value: float) -> str:

@@ -1,8 +1,7 @@
 """Child processes that end with the benchmark, and their kernel statistics.
 
-Children write JSON lines to standard output, both ``trio-gossip agent --json`` and the workers of
-``worker.py``. One thread per child reads the lines into a shared queue, so a child never blocks on
-a full pipe.
+Children write JSON lines to standard output. One thread per child reads the lines into a shared
+queue, so a child never blocks on a full pipe.
 """
 
 from __future__ import annotations
@@ -122,19 +121,6 @@ class Children:
             with suppress(BrokenPipeError):  # a command to a dead child may still be buffered
                 child.process.stdin.close()
         self._open.clear()
-
-    def worker(self, name: str, sealing: str = "plain") -> Child:
-        """Start a ``worker.py`` process, which hosts members and executes commands.
-
-        The worker exits when its standard input closes, so it ends even if this process is killed.
-        """
-        return self.start(name, module_command("common.worker", sealing))
-
-    def agent(self, name: str, *options: str) -> Child:
-        """Start ``trio-gossip agent``, which leaves the cluster when this process exits."""
-        command = [sys.executable, "-m", "trio_gossip", "--log-level", "error", "agent", "--json"]
-        command += ["--leave-at-eof", "--name", name, "--bind", "127.0.0.1:0", *options]
-        return self.start(name, command)
 
     def start(self, name: str, command: list[str]) -> Child:
         """Start any program that writes JSON lines."""

@@ -76,7 +76,6 @@ class Arena:
         n: Number of members.
         seed: Seed for the choice of victims and delays.
         hosts: One host per member. If empty, all members run on loopback.
-        prefix: Prefix for every command, such as ``nice``.
     """
 
     def __init__(
@@ -85,7 +84,6 @@ class Arena:
         n: int,
         seed: int,
         hosts: Sequence[Host] = (),
-        prefix: Sequence[str] = (),
     ) -> None:
         self.side = side
         self.names = [f"member-{number:03}" for number in range(n)]
@@ -99,7 +97,6 @@ class Arena:
         """For each observer, the members that it sees and the metadata of their current process."""
         self.responses: dict[str, Line] = {}
         self._hosts = dict(zip(self.names, hosts, strict=True)) if hosts else {}
-        self._prefix = tuple(prefix)
         self._launches: Counter[str] = Counter()
 
     # -- starting and stopping ----------------------------------------------------------
@@ -130,7 +127,7 @@ class Arena:
         port = old if same_port else 0
         command = self.side.command(name, host.address, port, seeds, lifetime)
         self.views[name] = {name: lifetime}
-        self.agents[name] = self.children.start(name, [*host.prefix, *self._prefix, *command])
+        self.agents[name] = self.children.start(name, [*host.prefix, *command])
         return lifetime
 
     def kill(self, name: str) -> float:
@@ -260,13 +257,13 @@ class Arena:
 
 @contextmanager
 def open_arenas(
-    sides: Iterable[Side], n: int, seed: int, hosts: Sequence[Host] = (), prefix: Sequence[str] = ()
+    sides: Iterable[Side], n: int, seed: int, hosts: Sequence[Host] = ()
 ) -> Iterator[list[Arena]]:
     """Start a converged cluster for each contender, and kill all of them on exit."""
     arenas: list[Arena] = []
     try:
         for side in sides:
-            arenas.append(Arena(side, n, seed, hosts, prefix))
+            arenas.append(Arena(side, n, seed, hosts))
             arenas[-1].form()
             print_note(f"{side.name}: {n} members have converged")
         if not arenas:

@@ -1,4 +1,4 @@
-"""Detection times and false positives under packet loss, partitions and blackouts.
+"""Detection times and false positives when hosts vanish, and in blackouts.
 
 Every host runs one member of each contender, so all face the same network at the same time.
 """
@@ -17,7 +17,6 @@ from detection.namespaces import Network
 from detection.tables import print_table
 
 BLACKOUT_SECONDS = 3.0
-ONE_WAY_SECONDS = 30.0
 GONE_LIMIT = 60.0
 BACK_LIMIT = 45.0
 AFTER_SECONDS = 8.0
@@ -54,36 +53,6 @@ class Cuts:
         )
         sides = " and ".join(arena.side.name for arena in self._arenas)
         print_note(f"{sides} at rest: each host sends {frames:.2f} frames/s, {size:.0f} bytes/s")
-
-    def lose(self, share: float, seconds: float) -> None:
-        """Drop the fraction ``share`` of all packets for ``seconds``."""
-        began = time.monotonic()
-        self._network.lose(share)
-        pump_all(self._arenas, seconds)
-        self._heal()
-        self._record(f"{share:.0%} loss for {seconds:g} s", began, 1)
-
-    def one_way(self, times: int) -> None:
-        """Drop the traffic from one host to half of the others. No member should fail."""
-        began = time.monotonic()
-        n = len(self._network.hosts)
-        for number in range(times):
-            source = number % n
-            others = [host for host in range(n) if host != source]
-            self._network.cut_one_way(source, others[: len(others) // 2])
-            pump_all(self._arenas, ONE_WAY_SECONDS)
-            self._heal()
-        self._record(f"one cannot reach half, {ONE_WAY_SECONDS:g} s", began, times)
-
-    def deaf(self, times: int) -> None:
-        """Drop all traffic to one host. Only that host should be declared failed."""
-        began = time.monotonic()
-        for number in range(times):
-            self._network.deafen(number)
-            self._wait_during_fault(number, ONE_WAY_SECONDS)
-            self._network.drop([])
-            self._recover()
-        self._record(f"one is deaf, {ONE_WAY_SECONDS:g} s", began, times)
 
     def blackout(self, times: int, *, everybody: bool) -> None:
         """Cut off one host, or the whole network, for three seconds."""
@@ -147,14 +116,6 @@ class Cuts:
         self._record("host gone, cable out", began, times, known, back)
 
     # -- internals ----------------------------------------------------------------------
-
-    def _wait_during_fault(self, host: int, seconds: float) -> None:
-        """Wait during a host's fault. Events from or about that host are not false positives."""
-        at = time.monotonic()
-        for arena in self._arenas:
-            arena.exempt(arena.names[host], since=at)
-            arena.exempt(observer=arena.names[host], since=at)
-        pump_all(self._arenas, seconds)
 
     def _heal(self) -> None:
         self._network.drop([])

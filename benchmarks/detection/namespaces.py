@@ -85,25 +85,12 @@ class Network:
         text += f"table bridge faults {{\n{chain}}}\n"
         run("ip", "netns", "exec", self._hub, "nft", "-f", "-", text=text)
 
-    def lose(self, share: float) -> None:
-        """Drop the fraction ``share`` of all packets, in each direction."""
-        self.drop([f"ether type ip numgen random mod 1000 < {round(1000 * share)}"])
-
-    def cut_one_way(self, source: int, targets: Iterable[int]) -> None:
-        """Drop all packets from host ``source`` to the hosts ``targets``."""
-        listed = ", ".join(self.hosts[target].address for target in targets)
-        self.drop([f"ip saddr {self.hosts[source].address} ip daddr {{ {listed} }}"])
-
     def split(self, group: Iterable[int]) -> None:
         """Drop all packets between the hosts ``group`` and the others."""
         listed = ", ".join(self.hosts[host].address for host in group)
         outward = f"ip saddr {{ {listed} }} ip daddr != {{ {listed} }}"
         inward = f"ip saddr != {{ {listed} }} ip daddr {{ {listed} }}"
         self.drop([outward, inward])
-
-    def deafen(self, target: int) -> None:
-        """Drop all packets to host ``target``."""
-        self.drop([f"ip daddr {self.hosts[target].address}"])
 
     def black_out(self) -> None:
         """Drop all packets between all hosts."""
@@ -136,4 +123,4 @@ def check_namespaces() -> None:
         NoNamespacesError: Root, a tool or kernel support is missing.
     """
     with checking_support("ip", "nft"), Network(2) as network:
-        network.lose(0.5)
+        network.black_out()

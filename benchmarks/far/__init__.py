@@ -1,1 +1,1 @@
-"""The link and the processes of ``bench_far.py`` and ``bench_replicas.py``."""
+"""The link and the processes of ``bench_replicas.py``."""

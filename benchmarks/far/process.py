@@ -22,7 +22,6 @@ from trio_gossip_transports import Keyring
 
 OURS = "trio-gossip"
 TCP = "Plain TCP"
-GRPC = "grpc.aio"
 
 REQUEST = struct.Struct("!I")
 """Every request is the number of bytes that the client wants."""
@@ -101,27 +100,9 @@ class Contender:
     async def prepare(self):
         """Load the client's code, so that no measurement includes imports."""
 
-    async def fill(self, size):
-        """Give the server the state that a newcomer fetches."""
-
-    async def join(self, size):
-        """Connect, and fetch the state."""
-        await self.connect()
-        return await self.call(size)
-
-    async def recover(self):
-        """Keep trying during an outage, and return the time at which each service worked."""
-        return {"call": await first_success(self.try_call)}
-
 
 class PlainTcp(Contender):
     PORT = 9000
-
-    def __init__(self, held):
-        super().__init__(held)
-        self._reader = None
-        self._writer = None
-        self._reading = asyncio.Lock()
 
     async def serve(self):
         async def handle(reader, writer):
@@ -132,74 +113,12 @@ class PlainTcp(Contender):
 
         await self.held.enter_async_context(await asyncio.start_server(handle, SERVER, self.PORT))
 
-    async def connect(self):
-        self._reader, self._writer = await asyncio.open_connection(SERVER, self.PORT)
-        self.held.callback(self._writer.close)
-
-    async def call(self, size):
-        self._writer.write(REQUEST.pack(size))
-        async with self._reading:
-            return len(await self._reader.readexactly(size))
-
-    async def stream(self, size):
-        return await self.call(size)
-
-    async def try_call(self):
-        await self.call(SMALL_BYTES)
-        return True
-
-
-class Grpc(Contender):
-    ADDRESS = f"{SERVER}:9001"
-    OPTIONS = (
-        ("grpc.max_receive_message_length", -1),
-        ("grpc.enable_http_proxy", 0),
-        ("grpc.use_local_subchannel_pool", 1),  # a new channel gets a new connection
-    )
-
-    def __init__(self, held):
-        import grpc
-
-        super().__init__(held)
-        self._grpc = grpc
-        self._channel = None
-
-    async def serve(self):
-        async def call(request, _):
-            return await respond(request)
-
-        async def stream(request, _):
-            async for item in produce(request):
-                yield item
-
-        grpc = self._grpc
-        methods = {
-            "call": grpc.unary_unary_rpc_method_handler(call),
-            "stream": grpc.unary_stream_rpc_method_handler(stream),
-        }
-        server = grpc.aio.server(handlers=[grpc.method_handlers_generic_handler("far", methods)])
-        server.add_insecure_port(self.ADDRESS)
-        await server.start()
-        self.held.push_async_callback(server.stop, None)
-
-    async def connect(self):
-        channel = self._grpc.aio.insecure_channel(self.ADDRESS, self.OPTIONS)
-        self._channel = await self.held.enter_async_context(channel)
-
-    async def call(self, size, seconds=TRANSFER_SECONDS):
-        method = self._channel.unary_unary("/far/call")
-        return len(await method(REQUEST.pack(size), timeout=seconds))
-
-    async def stream(self, size):
-        items = self._channel.unary_stream("/far/stream")(REQUEST.pack(size))
-        return sum([len(item) async for item in items])
-
-    async def try_call(self):
-        try:
-            await self.call(SMALL_BYTES, ATTEMPT_SECONDS)
-        except self._grpc.RpcError:
-            return False
-        return True
+    async def join(self, size):
+        """Connect, and fetch ``size`` bytes in one response."""
+        reader, writer = await asyncio.open_connection(SERVER, self.PORT)
+        self.held.callback(writer.close)
+        writer.write(REQUEST.pack(size))
+        return len(await reader.readexactly(size))
 
 
 class Ours(Contender):
@@ -231,11 +150,6 @@ class Ours(Contender):
         async def call(question):
             return await respond(question.payload)
 
-        @self._cluster.answers("stream")
-        async def stream(question):
-            async for item in produce(question.payload):
-                yield item
-
         @self._cluster.answers("publish")
         async def publish(question):
             async for item in produce(question.payload):
@@ -261,10 +175,6 @@ class Ours(Contender):
 
     async def call(self, size, seconds=TRANSFER_SECONDS):
         return len(await self._cluster.ask("server", "call", REQUEST.pack(size), timeout=seconds))
-
-    async def stream(self, size):
-        async with self._cluster.stream("server", "stream", REQUEST.pack(size)) as items:
-            return sum([len(item) async for item in items])
 
     async def topic(self, size):
         await self._cluster.ask("server", "publish", REQUEST.pack(size), timeout=TRANSFER_SECONDS)
@@ -367,7 +277,7 @@ class Ours(Contender):
         return time.monotonic()
 
 
-CONTENDERS = {OURS: Ours, TCP: PlainTcp, GRPC: Grpc}
+CONTENDERS = {OURS: Ours, TCP: PlainTcp}
 
 
 async def main(kind, settings):

@@ -1,8 +1,8 @@
 """Process that hosts the members of a flooded cluster and reports their statistics.
 
-``bench_floods.py`` starts it. Like ``common/worker.py``, it reads commands and writes responses as
-JSON lines. The members keep sending each other numbered messages, so that there is traffic to
-record. One member may also ping the flooded member, as an application would.
+``bench_floods.py`` starts it, and ``common/worker.py`` reads its commands. The members keep sending
+each other numbered messages, so that there is traffic to record. One member may also ping the
+flooded member, as an application would.
 """
 
 from __future__ import annotations

@@ -135,8 +135,6 @@ async def serve_commands(
                     bytes=counted.bytes_sent,
                     streams=counted.streams_opened,
                     members=len(cluster.members()),
-                    health=cluster.health_score,
-                    lateness=cluster.statistics().engine.lateness_max,
                     deliveries=deliveries,
                 )
                 deliveries.clear()

@@ -45,8 +45,7 @@ class Worker:
             if run.network
             else await open_socket_transport(*address)
         )
-        if run.options.keys:
-            inner = EncryptedTransport(inner, Keyring([bytes(32)]), b"bench")
+        inner = EncryptedTransport(inner, Keyring([bytes(32)]), b"bench")
         self.transport = CountedTransport(inner, run.counts)
         async with self.transport, trio.open_nursery() as self.nursery:
             self.cluster = await self.nursery.start(serve_cluster, config, self.transport)

@@ -1,4 +1,4 @@
-"""Real members on the relay of ``bench_far.py``, where the kernel's TCP meets a far link."""
+"""Real members on the relay of ``bench_replicas.py``, where the kernel's TCP meets a far link."""
 
 import sys
 

@@ -1,1 +1,0 @@
-"""The parts of ``bench_crypto.py``: the measurements that use a network."""

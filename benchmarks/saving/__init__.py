@@ -1,1 +1,0 @@
-"""The worker of ``bench_saving.py``."""
