@@ -2,6 +2,9 @@
 
 ``services/_finding/arrival.py`` has the states. Only the reads of programs and operators pass this
 gate. Writes, ``changes()`` and the member's own features use the replicas directly.
+
+An agent refuses no read. It goes through the states all the same, so that it waits for DNS as a
+program does, and its neighbours do not take its empty copy for the cluster's.
 """
 
 from __future__ import annotations
@@ -44,16 +47,18 @@ class KeyGate:
         self._readiness = readiness
         self._opened = opened
         self._store_trouble = store_trouble
+        self._refuses_reads = True
         self.arrival = Arrival()
         readiness.listeners.append(self._observe)
 
     @property
     def is_fetching_first_keys(self) -> bool:
-        """Return whether the member refuses reads, and waits for keys from a peer or a store."""
+        """Return whether the member has had no keys, and waits for them from a peer or a store."""
         return not self.arrival.is_readable and self._readiness.is_fetching
 
-    def expect(self) -> None:
-        """Refuse reads until the keys arrive. Call this before the member runs."""
+    def expect(self, *, refuses_reads: bool = True) -> None:
+        """Count the keys as missing until they arrive. Call this before the member runs."""
+        self._refuses_reads = refuses_reads
         if self._host.config.wire == "native":  # the other protocols carry no such keys
             self.arrival.expect()
 
@@ -104,7 +109,7 @@ class KeyGate:
 
     def check(self) -> None:
         """Raise PeerUnreachableError if reads are refused. Any thread may call this."""
-        if self.arrival.is_readable:
+        if self.arrival.is_readable or not self._refuses_reads:
             return
         # Another thread can see the member ready a moment before the listener has run.
         has_just_arrived = (
