@@ -1,15 +1,16 @@
 """A member of either version that makes traffic and reports it, until its input ends.
 
-Arguments: a name, the store, the address, further options of ``open_member`` as JSON, and the
-seeds. Each line of output is ``[event, value]``. A line of input ends only the traffic.
+Arguments: a name for this process, and the options of ``open_member`` as JSON. Each line of output
+is ``[event, value]``. A line of input ends only the traffic. A failed call or write ends the
+process. The previous release runs this program too, so it uses nothing that is newer.
 """
 
 import json
 import logging
 import random
 import sys
+import time
 from dataclasses import dataclass
-from itertools import count
 
 import trio
 
@@ -33,8 +34,10 @@ class Text:
 DOUBLE = Call("double", Number, Number)
 REVERSE = Call("reverse", Text, str)
 ECHO = Call("echo", str, str)
+LOOK_UP = Call("look up", str, bool)
 
 BURST_CALLS = 12
+HOUR = 3600
 
 
 def report(event, value=None):
@@ -49,6 +52,24 @@ class WarningReporter(logging.StreamHandler):
     def emit(self, record):
         report("warning", record.getMessage())
         super().emit(record)
+
+
+class Rounds:
+    """Counts from 0, and rests longer after a slow round, so that a busy machine keeps up."""
+
+    def __init__(self):
+        self._number = -1
+        self._began = trio.current_time()
+
+    def __aiter__(self):
+        return self
+
+    async def __anext__(self):
+        duration = trio.current_time() - self._began
+        await trio.sleep(min(0.05 + 4 * duration, 2))
+        self._began = trio.current_time()
+        self._number += 1
+        return self._number
 
 
 async def double(number):
@@ -75,8 +96,14 @@ async def tick():
 
 
 async def lead():
-    report("leading")
-    await trio.sleep_forever()
+    """Report when this run begins and ends, by the clock that all processes of a machine share."""
+    report("leading", time.monotonic())
+    try:
+        await trio.sleep_forever()
+    finally:
+        with trio.CancelScope(shield=True):
+            await trio.sleep(0.2)  # the last item of work, for which the next runner has to wait
+        report("led", time.monotonic())
 
 
 async def listen(messages):
@@ -91,8 +118,8 @@ async def follow_presence(cluster, name):
             report("present", sorted(entry.who for entry in entries))
 
 
-async def replicate_names(cluster, name):
-    """Add this member to a replica that is saved."""
+async def replicate_names(cluster, name, *, save):
+    """Add this process to a replica."""
     names = {name}
 
     def snapshot():
@@ -101,16 +128,14 @@ async def replicate_names(cluster, name):
     def merge(data):
         names.update(json.loads(data))
 
-    await cluster.replicate("names", snapshot=snapshot, merge=merge, save=True)
+    await cluster.replicate("names", snapshot=snapshot, merge=merge, save=save)
     report("replica", sorted(names))
 
 
 async def make_traffic(cluster, name, stop):
     """Call, publish and write in each round. Only the shared keys of odd rounds stay."""
-    tokens = cluster.expiring("tokens", ttl=3600)
-    report("keys", [each.key for each in cluster.shared.items()])
-    report("tokens", [each.key for each in tokens.items()])
-    for number in count():
+    tokens = cluster.expiring("tokens", ttl=HOUR)
+    async for number in Rounds():
         response = await cluster.ask_any("role=web", DOUBLE, Number(name, number), timeout=30)
         assert response == Number(name, 2 * number)
         cluster.publish_json("rounds", [name, number])
@@ -121,13 +146,27 @@ async def make_traffic(cluster, name, stop):
             cluster.shared.delete(f"{name}/{number - 1}")
             if stop.is_set():
                 return
-        await trio.sleep(0.05)
+
+
+async def make_confirmed_writes(cluster, name, stop):
+    """Confirm a shared and an expiring key in each round, and ask a member whether it has them."""
+    tokens = cluster.expiring("tokens", ttl=HOUR)
+    async for number in Rounds():
+        key = f"{name}/confirmed/{number}"
+        cluster.shared.set_text(key, key)
+        tokens.set_text(key, key)
+        await cluster.confirm()
+        report("confirmed", key)
+        if not await cluster.ask_any("role=web", LOOK_UP, key, timeout=30):
+            report("not found", key)
+        if stop.is_set():
+            return
 
 
 async def make_large_calls(cluster, name, stop):
     """Send and receive 100 kB to 1 MB in each call, beside the small calls."""
     randomness = random.Random(name)
-    for number in count():
+    async for number in Rounds():
         size = randomness.randint(100_000, 1_000_000)
         text = randomness.randbytes(size // 2).hex()
         response = await cluster.ask_any("role=web", REVERSE, Text(name, number, text), timeout=30)
@@ -135,7 +174,6 @@ async def make_large_calls(cluster, name, stop):
         report("large call", number)
         if stop.is_set():
             return
-        await trio.sleep(0.1)
 
 
 async def make_bursts_of_calls(cluster, name, stop):
@@ -145,13 +183,12 @@ async def make_bursts_of_calls(cluster, name, stop):
         assert await cluster.ask_any("role=web", ECHO, text, timeout=30) == text
         report("call of a burst", text)
 
-    for burst in count():
+    async for burst in Rounds():
         async with trio.open_nursery() as calling:
             for number in range(BURST_CALLS):
                 calling.start_soon(call, f"{name}/{burst}/{number}")
         if stop.is_set():
             return
-        await trio.sleep(0.1)
 
 
 async def report_end_of_readiness(cluster):
@@ -160,15 +197,22 @@ async def report_end_of_readiness(cluster):
     report("not ready")
 
 
-async def main(name, store, address, further_options, *seeds):
+async def main(name, options):
     report("version", VERSION)
-    options = {"join": seeds, "store": store, "tags": {"role": "web"}} | json.loads(further_options)
-    async with open_member(name, address, **options) as cluster:
+    async with open_member(tags={"role": "web"}, **options) as cluster:
+        tokens = cluster.expiring("tokens", ttl=HOUR)
+
+        @cluster.answers(LOOK_UP)
+        async def look_up(key):
+            return cluster.shared.get_text(key) == tokens.get_text(key) == key
+
         cluster.answers(DOUBLE)(double)
         cluster.answers(REVERSE)(reverse)
         cluster.answers(ECHO)(echo)
         await cluster.wait_ready()
-        await replicate_names(cluster, name)
+        report("keys", [each.key for each in cluster.shared.items()])
+        report("tokens", [each.key for each in tokens.items()])
+        await replicate_names(cluster, name, save=bool(options.get("store")))
         await cluster.run_once("migrate", migrate)
         cluster.add_cron("tick", "* * * * * *", tick)
         cluster.add_singleton("lead", lead)
@@ -179,6 +223,7 @@ async def main(name, store, address, further_options, *seeds):
                 listening.start_soon(follow_presence, cluster, name)
                 async with trio.open_nursery() as working:
                     working.start_soon(make_traffic, cluster, name, stop)
+                    working.start_soon(make_confirmed_writes, cluster, name, stop)
                     working.start_soon(make_large_calls, cluster, name, stop)
                     working.start_soon(make_bursts_of_calls, cluster, name, stop)
                     await trio.to_thread.run_sync(sys.stdin.readline, abandon_on_cancel=True)
@@ -191,4 +236,4 @@ async def main(name, store, address, further_options, *seeds):
 
 if __name__ == "__main__":
     logging.getLogger("trio_gossip").addHandler(WarningReporter())
-    trio.run(main, *sys.argv[1:])
+    trio.run(main, sys.argv[1], json.loads(sys.argv[2]))
