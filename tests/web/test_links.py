@@ -120,7 +120,7 @@ def test_a_phone_opens_the_page_on_an_address_other_than_loopback(tmp_path, monk
         phone.visit(link_to(page))
         shows(phone, "live", "#link")
         assert not phone.value("isSecureContext"), "such a page lacks some of the browser's API"
-        assert all("401" in problem for problem in phone.problems)
+        assert ["401" in problem for problem in phone.problems] == [True, True], phone.problems
 
     def in_own_network():
         enter_own_network()
