@@ -247,6 +247,20 @@ async def test_the_workers_of_a_first_host_are_ready_once_dns_says_no_such_name(
         assert [member.shared.get(COUNT) for member in members] == [0] * 3
 
 
+@pytest.mark.history(8)
+async def test_one_host_without_dns_holds_up_no_host_of_a_new_cluster(network):
+    network.set_name("seeds", OLD, NEW, THIRD)
+    dns_outage(network)
+    main = program(start_timeout=1)
+    async with (
+        network.programs(main, "a", "b", "c", "d", host=NEW) as without_dns,
+        network.programs(main, "e", host=OLD) as (second,),
+        network.programs(main, "f", host=THIRD) as (third,),
+    ):
+        await network.run_for(10)
+        assert all(member.is_ready for member in (*without_dns, second, third))
+
+
 async def test_a_neighbour_with_the_keys_makes_up_for_dns(network):
     async with old_member(network), newcomers(network, "first"):
         dns_outage(network)
