@@ -11,6 +11,7 @@ import trio
 
 from tests.cli.processes import environment
 from tests.compatibility.mixed import PATIENCE
+from tests.tiers import first_in_ci
 from trio_gossip import open_member, start_member
 from trio_gossip._bootstrap.snapshot import Snapshot
 
@@ -105,10 +106,12 @@ finally:
 """
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.skipif(sys.platform == "win32", reason="needs POSIX signals")
-@pytest.mark.parametrize("sent", [signal.SIGTERM, signal.SIGINT], ids=lambda sent: sent.name)
-@pytest.mark.parametrize("style", ["trio", "asyncio", "threads"])
+@pytest.mark.parametrize(
+    "sent", first_in_ci(1, [signal.SIGTERM, signal.SIGINT]), ids=lambda sent: sent.name
+)
+@pytest.mark.parametrize("style", first_in_ci(1, ["trio", "asyncio", "threads"]))
 def test_a_signal_ends_the_wait(style, sent):
     with socket.create_server(("127.0.0.1", 0)) as silent:
         seed = f"127.0.0.1:{silent.getsockname()[1]}"

@@ -88,7 +88,7 @@ class Block:
     Attributes:
         scope: The scope that SIGTERM cancels.
         opening: The scope in which the transport is opened, which SIGTERM cancels too.
-        finish_work: Awaited before the scope is cancelled. Set it once the member exists.
+        finish_work: Awaited before the scope is cancelled. Set it once the member has started.
     """
 
     scope: trio.CancelScope = attrs.field(factory=trio.CancelScope)
