@@ -89,10 +89,13 @@ def test_the_first_fix_passes_its_regression_test_but_not_the_second():
     assert last_line(output).startswith("1 failed, 1 passed")
 
 
+# In batches, because a slow machine needs so long for all the seeds that it passes for a hang.
 @pytest.mark.slow
-def test_the_fixed_box_office_passes_with_a_hundred_seeds():
-    output = outputs.run_pytest(outputs.box_office("CarefulOffice"), "pytest --gossip-seeds=100")
-    assert last_line(output) == "300 passed"
+@pytest.mark.parametrize("first", range(0, 100, 20))
+def test_the_fixed_box_office_passes_with_a_hundred_seeds(first: int):
+    command = f"pytest --gossip-seed={first} --gossip-seeds=20"
+    output = outputs.run_pytest(outputs.box_office("CarefulOffice"), command)
+    assert last_line(output) == "60 passed"
 
 
 # -- the logins -------------------------------------------------------------------------
@@ -133,9 +136,12 @@ def run_distributor(version: str, options: str) -> str:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seeds", [1, slow(100)])
-def test_the_careful_distributor_passes_all_of_its_tests(seeds: int):
-    assert last_line(run_distributor("CAREFUL", f"--gossip-seeds={seeds}")) == f"{5 * seeds} passed"
+@pytest.mark.parametrize(
+    ("first", "seeds"), [(0, 1), *(slow(first, 20) for first in range(0, 100, 20))]
+)
+def test_the_careful_distributor_passes_all_of_its_tests(first: int, seeds: int):
+    output = run_distributor("CAREFUL", f"--gossip-seed={first} --gossip-seeds={seeds}")
+    assert last_line(output) == f"{5 * seeds} passed"
 
 
 @pytest.mark.long
