@@ -130,3 +130,38 @@ def test_a_signal_ends_the_wait(style, sent):
             output = process.stdout.read()
     assert "cleaned up" in output
     assert "began" not in output
+
+
+NESTED = """
+import signal, trio, trio_gossip
+
+async def main():
+    (seed,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    join = [f"127.0.0.1:{seed.socket.getsockname()[1]}"]
+    async with trio_gossip.open_member("outer", "127.0.0.1:0") as outer:
+
+        @outer.answers("work")
+        async def work(_):
+            async with seed, await seed.accept():  # the inner member is starting
+                signal.raise_signal(signal.SIGTERM)
+            await trio.sleep(2)  # work that outlasts that start
+            print("finished")
+            return b""
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(outer.ask, "outer", "work", b"")
+            async with trio_gossip.open_member("inner", "127.0.0.1:0", join=join):
+                print("began")
+
+trio.run(main)
+"""
+
+
+@pytest.mark.long
+@pytest.mark.skipif(sys.platform == "win32", reason="needs POSIX signals")
+def test_no_block_begins_after_sigterm_while_another_member_finishes_its_calls():
+    command = [sys.executable, "-uc", NESTED]
+    done = subprocess.run(
+        command, capture_output=True, text=True, env=environment(), timeout=PATIENCE
+    )
+    assert (done.returncode, done.stdout) == (-signal.SIGTERM, "finished\n"), done.stderr

@@ -19,6 +19,7 @@ Known limits:
 
 * If a member in its own thread is already draining at the signal, the interrupt follows
   ``OWN_HANDLER_SECONDS`` after the drain.
+* A block that is opened after the signal is cancelled without a chance to finish its calls first.
 * A forked child can miss a SIGTERM, such as that of ``Process.terminate``, in its first moments.
 * The process hangs if an exit handler joins a thread that is itself waiting for the main thread.
 
@@ -88,7 +89,7 @@ class Block:
     Attributes:
         scope: The scope that SIGTERM cancels.
         opening: The scope in which the transport is opened, which SIGTERM cancels too.
-        finish_work: Awaited before the scope is cancelled. Set it once the member has started.
+        finish_work: Awaited before the scope is cancelled. Set it once the member exists.
     """
 
     scope: trio.CancelScope = attrs.field(factory=trio.CancelScope)
