@@ -3,7 +3,7 @@
 import math
 
 import pytest
-from hypothesis import example, given
+from hypothesis import assume, example, given
 from hypothesis import strategies as st
 
 from trio_gossip.codec._native.codec import PacketRoom
@@ -228,12 +228,14 @@ def test_three_lanes_that_compete_each_get_their_share():
     st.floats(0.0, 0.45),
     st.floats(0.0, 0.45),
 )
+@example([], [], [5] * 31 + [4], 6, 0.0, 0.0)
 def test_three_lanes_send_all_copies_within_the_packet_budget(
     membership, service, user, budget, share, service_share
 ):
     subject, drops = queue(share=share, service_share=service_share)
     lanes = ((subject.membership, membership), (subject.service, service), (subject.user, user))
     for letter, (lane, sizes) in zip(b"mnu", lanes, strict=True):
+        assume(sum(size > budget - 2 for size in sizes) < 32)  # or the search ends, as tested below
         for number, size in enumerate(sizes):
             lane.put(number, b"%c%03d" % (letter, number) + b"." * (size - 4))
     sent = {}
@@ -247,6 +249,14 @@ def test_three_lanes_send_all_copies_within_the_packet_budget(
     assert len(sent) == len(fitting)
     assert all(count == 3 for count in sent.values())
     assert not drops
+
+
+def test_a_message_behind_many_that_do_not_fit_waits_for_a_larger_packet():
+    subject, _ = queue()
+    for number, message in enumerate([b"u" * 20] * 32 + [b"tiny"]):
+        subject.user.put(number, message)
+    assert fill(subject, 10) == []
+    assert b"tiny" in fill(subject, 1400)
 
 
 def test_each_lane_counts_its_overflow_drops_under_its_own_counter():
