@@ -264,6 +264,22 @@ def test_sigterm_drains_and_then_runs_each_exit_handler_once(name):
     assert run(START + BUSY + TERMINATED[name]) == (code, output)
 
 
+LOSING_THE_FIRST_WAKE = """
+send = signal.pthread_kill
+
+def lose(*args):  # like a signal that arrives just before the main thread blocks
+    signal.pthread_kill = send
+signal.pthread_kill = lose
+
+signal.raise_signal(signal.SIGTERM)
+Event().wait()
+"""
+
+
+def test_sigterm_ends_a_program_whose_main_thread_misses_the_end_of_the_drain():
+    assert run(START + LOSING_THE_FIRST_WAKE) == (-signal.SIGTERM, "")
+
+
 CHAINED = """
 from trio_gossip._process import signals
 

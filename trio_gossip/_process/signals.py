@@ -20,6 +20,9 @@ Known limits:
 * If a member in its own thread is already draining at the signal, the interrupt follows
   ``OWN_HANDLER_SECONDS`` after the drain.
 * A block that is opened after the signal is cancelled without a chance to finish its calls first.
+* Python can miss a SIGTERM that arrives just before the main thread blocks, until the call ends.
+* If a repeated wake crosses the interrupt, and the cleanup begins with a call into C that lasts
+  ``REPEAT_SECONDS``, the wake counts as a second SIGTERM.
 * A forked child can miss a SIGTERM, such as that of ``Process.terminate``, in its first moments.
 * The process hangs if an exit handler joins a thread that is itself waiting for the main thread.
 
@@ -74,6 +77,14 @@ that a program has for its cleanup if it was already stopping them. A KeyboardIn
 REPEAT_SECONDS: Final = 1.0
 """Time in seconds after SIGTERM in which another one is ignored. Hypercorn sends two, and so does a
 supervisor that signals both a process and its group.
+"""
+
+_RESEND_SECONDS: Final = 0.5
+"""Time in seconds before the main thread is woken again, if the handler has not resumed."""
+
+_MAX_RESENDS: Final = 3
+"""How often the main thread is woken again. C code often restarts its wait after each signal, so
+endless repeats could keep it from returning to Python.
 """
 
 _INTERRUPTING: Final = frozenset({"_signal", "asyncio.runners", "trio._core._ki"})
@@ -340,10 +351,29 @@ class _Handler:
         if seconds:
             call_later(seconds, lambda: self._resume_after([]))
             return
-        installed: object = signal.getsignal(signal.SIGTERM)
-        if installed is self:  # a loop that closes removes the handler
+        if self._is_installed():  # a loop that closes removes the handler
             self._is_resuming = True
-            signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
+            self._wake_main_thread(_MAX_RESENDS)
+
+    def _is_installed(self) -> bool:
+        installed: object = signal.getsignal(signal.SIGTERM)
+        return installed is self
+
+    def _wake_main_thread(self, resends: int) -> None:
+        """Send SIGTERM to the main thread, and repeat that while the handler has not resumed.
+
+        If a signal arrives just before that thread blocks, Python runs the handler only after the
+        blocking call, which may never return. An idle member can finish its drain at that moment.
+        """
+        signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
+        if self._is_resuming and resends > 0:
+            call_later(_RESEND_SECONDS, lambda: self._wake_again(resends - 1))
+
+    def _wake_again(self, resends: int) -> None:
+        if self._is_resuming and self._is_installed():
+            # If the handler resumes just now, it must ignore this signal as a repeat.
+            self._called_at = monotonic()
+            self._wake_main_thread(resends)
 
     def _interrupt(self, frame: FrameType | None) -> None:
         """Interrupt the main thread as Ctrl-C does, or terminate if the program has finished."""

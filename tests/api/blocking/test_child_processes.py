@@ -11,7 +11,7 @@ from trio_gossip import MemberFailed, MemberLeft, start_member
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
 HEAD = """
-import asyncio, multiprocessing, os, signal, sys, time, trio
+import asyncio, multiprocessing, os, signal, sys, threading, trio
 from concurrent.futures import ProcessPoolExecutor
 from trio_gossip import open_member, start_member
 
@@ -25,7 +25,7 @@ POOL = """
 def threads():
     start_member(**arguments)
     terminate()
-    time.sleep(60)
+    threading.Event().wait()
 
 async def serve(sleep):
     async with open_member(**arguments):
@@ -78,7 +78,7 @@ async def briefly():
 with start_member(**arguments):
     asyncio.run(briefly())
     terminate()
-    time.sleep(60)
+    threading.Event().wait()
 """
 
 
