@@ -58,10 +58,12 @@ async def test_idle_connections_keep_no_part_of_a_large_message(security, tmp_pa
         try:
             await deliver(SIZE)
             gc.collect()
-            held, _ = tracemalloc.get_traced_memory()
+            blocks = [trace.size for trace in tracemalloc.take_snapshot().traces]
         finally:
             tracemalloc.stop()
-    assert held < 1.5 * SIZE  # the publisher's log has one copy
+    # The small objects of the members' tasks come and go, and take some 400 kB with TLS.
+    held = sum(size for size in blocks if size >= 4096)
+    assert SIZE <= held < 1.4 * SIZE  # the publisher's log has one copy
 
 
 ECHO = """
