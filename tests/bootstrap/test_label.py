@@ -28,7 +28,8 @@ async def test_only_members_with_the_same_label_can_join(wire, has_keys):
     async with open_member("a", HERE, label="köln", **settings) as a:
         seeds = [a.local.address]
         for other in ("", "bonn"):
-            async with open_member("c", HERE, join=seeds, label=other, **settings) as c:
+            outsider = open_member("c", HERE, join=seeds, label=other, start_timeout=2, **settings)
+            async with outsider as c:
                 assert names(c) == ["c"]
         async with open_member("b", HERE, join=seeds, label="köln".encode(), **settings) as b:
             assert names(b) == ["a", "b"]

@@ -264,7 +264,8 @@ async def test_no_other_member_replaces_a_witness_that_cannot_send_its_keys(goss
 @pytest.mark.long
 @pytest.mark.sockets
 def test_a_last_candidate_without_a_lease_refuses_the_blocking_ask_any():
-    with start_member("a", "127.0.0.1:0", quorum=["127.0.0.2"], tags={"role": "web"}) as member:
+    options = {"quorum": ["127.0.0.2"], "tags": {"role": "web"}, "start_timeout": 0.1}
+    with start_member("a", "127.0.0.1:0", **options) as member:
         member.answers("who")(lambda question: b"a")
         assert member.ask("a", "who", b"") == b"a"
         with pytest.raises(QuestionRefusedError) as caught:

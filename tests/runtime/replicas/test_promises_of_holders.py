@@ -246,7 +246,8 @@ def test_threads_load_raise_and_hand_over():
 def test_a_threaded_server_starts_without_a_quorum_only_if_the_replica_is_optional():
     a = Process("a")
     hosts = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
-    with start_member("a", "127.0.0.1:0", quorum=hosts, leave_linger=0) as cluster:
+    options = {"quorum": hosts, "leave_linger": 0, "start_timeout": 0.1}
+    with start_member("a", "127.0.0.1:0", **options) as cluster:
         replicate = partial(cluster.replicate, "words", snapshot=a.snapshot, merge=a.merge)
         with pytest.raises(CallTimeoutError):
             replicate(timeout=0.05)
