@@ -30,9 +30,12 @@ def only_in_ci(chosen: Sequence[object], values: Sequence[object]) -> list[objec
 def history_seeds(seeds: Sequence[int], quick: int) -> list[object]:
     """Return the seeds for ``parametrize``, of which CI plays the first quarter, and at least two.
 
-    The first ``quick`` of those are quick.
+    The first ``quick`` of those are quick. A history without a quick seed is dear, so CI plays half
+    as many of its seeds.
     """
     in_ci = max(2, len(seeds) // 4)
+    if quick == 0:
+        in_ci //= 2
     return [*first_quick(quick, seeds[:in_ci]), *map(slow, seeds[in_ci:])]
 
 

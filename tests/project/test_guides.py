@@ -33,7 +33,7 @@ def test_the_program_prints_the_documented_output(output, tmp_path):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("program", first_in_ci(4, ON_BOTH_LOOPS), ids=lambda path: path.stem)
+@pytest.mark.parametrize("program", first_in_ci(1, ON_BOTH_LOOPS), ids=lambda path: path.stem)
 def test_the_program_prints_the_same_on_the_other_loop(program, tmp_path):
     text = program.read_text()
     found = OTHER_LOOP.search(text)

@@ -16,6 +16,7 @@ import trio
 
 from tests.cli.certificate_files import write_member
 from tests.compatibility.mixed import lasting_port
+from tests.tiers import slow
 from trio_gossip import GossipError, open_member
 from trio_gossip._model.tags import pack_tags
 from trio_gossip_transports import Key, Keyring
@@ -92,7 +93,8 @@ def send_junk(address):
 @pytest.mark.parametrize(
     "features",
     [
-        *("trio", "asyncio", "threads", "trio http", "asyncio keys", "trio tls"),
+        *map(slow, ("trio", "asyncio", "asyncio keys", "trio tls")),
+        *("threads", "trio http"),
         *("asyncio tls packets", "trio memberlist keys", "asyncio serf keys", "threads serf"),
         "asyncio store",
     ],

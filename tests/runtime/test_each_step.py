@@ -49,7 +49,7 @@ def test_an_uninterrupted_run_ends_without_an_error():
 
 @pytest.mark.long
 @pytest.mark.parametrize("part", first_in_ci(1, range(SLICES)))
-@pytest.mark.parametrize("how", ["open", "serve"])
+@pytest.mark.parametrize("how", first_in_ci(1, ["open", "serve"]))
 def test_a_run_cancelled_at_any_step_leaks_nothing(how, part):
     step, cancelled = part + 1, 0
     while True:

@@ -12,6 +12,7 @@ import pytest
 import trio
 
 from tests.runtime.world import World
+from tests.tiers import slow
 from trio_gossip_transports import MemoryTransport
 from trio_gossip_transports._memory.streams import _Pipe
 
@@ -146,7 +147,7 @@ def count_sends_by_tenth(monkeypatch):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("size", [SMALL, LARGE])
+@pytest.mark.parametrize("size", [SMALL, slow(LARGE)])
 async def test_idle_members_do_not_send_in_step(world, monkeypatch, size):
     """The members share a seed, and begin to use every feature at the same moment."""
     members = []

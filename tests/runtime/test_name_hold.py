@@ -8,6 +8,7 @@ import trio
 
 from tests.drivers import driver_of
 from tests.runtime.world import seed_of, until
+from tests.tiers import slow
 from trio_gossip import Config, JoinError, PeerUnreachableError, open_cluster
 from trio_gossip.testing import GossipNetwork
 
@@ -162,7 +163,7 @@ def test_readiness_of_twins_at_two_seeds_does_not_flap(gossip_seed):
     network.run(play, network)
 
 
-@pytest.mark.parametrize("ending", ["crash", "leave"])
+@pytest.mark.parametrize("ending", [slow("crash"), "leave"])
 def test_twins_that_both_lost_say_so_until_one_stops(ending, caplog):
     async def play(network):
         async with trio.open_nursery() as nursery:

@@ -9,7 +9,7 @@ import trio
 
 from tests.project.promises.recipe import Recipe
 from tests.project.promises.verdicts import check_most, check_never
-from tests.tiers import first_in_ci
+from tests.tiers import first_in_ci, last_in_ci
 from trio_gossip import UnavailableError
 
 LOST = "a confirmed write was lost"
@@ -58,6 +58,9 @@ FLAGS = Flags(Recipe.find("guides/confirm.md", "async def set_flag("))
 EACH_KIND = pytest.mark.parametrize("keys", [TOKENS, FLAGS], ids=["expiring", "shared"])
 ONE_KIND_IN_CI = pytest.mark.parametrize(
     "keys", first_in_ci(1, [TOKENS, FLAGS]), ids=["expiring", "shared"]
+)
+OTHER_KIND_IN_CI = pytest.mark.parametrize(
+    "keys", last_in_ci([TOKENS, FLAGS]), ids=["expiring", "shared"]
 )
 
 

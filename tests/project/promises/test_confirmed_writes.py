@@ -10,7 +10,7 @@ import random
 import pytest
 import trio
 
-from tests.project.promises.ledger import EACH_KIND, LOST, ONE_KIND_IN_CI, Ledger
+from tests.project.promises.ledger import EACH_KIND, LOST, ONE_KIND_IN_CI, OTHER_KIND_IN_CI, Ledger
 from tests.project.promises.verdicts import find_broken_promise
 from trio_gossip import open_member
 from trio_gossip.services._jobs.hosts import Hosts
@@ -91,24 +91,24 @@ async def play_split(network, keys):
 
 
 @pytest.mark.history(8, quick=0)
-@EACH_KIND
+@ONE_KIND_IN_CI
 async def test_a_confirmed_write_holds_through_deploys_and_crashes(gossip_network, keys):
     await play_crashes(gossip_network, keys)
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @EACH_KIND
 def test_without_confirm_a_crash_loses_a_write(keys):
     find_broken_promise(LOST, play_crashes, keys.without_confirm())
 
 
 @pytest.mark.history(8, quick=0)
-@EACH_KIND
+@OTHER_KIND_IN_CI
 async def test_with_stores_a_confirmed_write_survives_a_power_cut_of_all(gossip_network, keys):
     await play_power_cuts(gossip_network, keys)
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @EACH_KIND
 def test_without_confirm_a_power_cut_loses_a_write_in_spite_of_stores(keys):
     find_broken_promise(LOST, play_power_cuts, keys.without_confirm())

@@ -137,7 +137,7 @@ async def test_by_default_no_failed_link_gives_two_runners(gossip_network):
     await play_splits(gossip_network, None)
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_without_a_majority_a_failed_link_gives_two_runners():
     find_broken_promise(OVERLAP, play_splits, 1)
 
@@ -147,7 +147,7 @@ async def test_with_the_token_no_runner_writes_after_its_successor(gossip_networ
     await play_mixed_faults(gossip_network, EXPORT)
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_without_the_token_a_runner_writes_after_its_successor():
     find_broken_promise(
         OVERWRITTEN, play_mixed_faults, EXPORT.without(", fence=current_job().token")

@@ -11,7 +11,15 @@ from functools import partial
 import pytest
 import trio
 
-from tests.project.promises.ledger import EACH_KIND, ONE_KIND_IN_CI, STALE, TOKENS, Ledger, Tokens
+from tests.project.promises.ledger import (
+    EACH_KIND,
+    ONE_KIND_IN_CI,
+    OTHER_KIND_IN_CI,
+    STALE,
+    TOKENS,
+    Ledger,
+    Tokens,
+)
 from tests.project.promises.recipe import Recipe
 from tests.project.promises.verdicts import find_broken_promise
 from trio_gossip import open_member
@@ -73,13 +81,13 @@ async def play_outages_of_stores(network, keys):
 
 
 @pytest.mark.history(8, quick=0)
-@EACH_KIND
+@ONE_KIND_IN_CI
 async def test_with_a_quorum_no_ready_member_lacks_a_confirmed_write(gossip_network, keys):
     await play(gossip_network, MEMBER, keys)
 
 
 @pytest.mark.history(8, quick=0)
-@EACH_KIND
+@OTHER_KIND_IN_CI
 async def test_a_third_host_without_a_store_loses_no_confirmed_write(gossip_network, keys):
     await play(gossip_network, MEMBER, keys, stored=NAMES[:2])
 
@@ -103,18 +111,18 @@ def test_a_majority_that_crashes_before_its_routine_save_lacks_no_confirmed_writ
     network.run(play, network, MEMBER, TOKENS)
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @EACH_KIND
 def test_without_confirm_a_ready_member_lacks_a_write(keys):
     find_broken_promise(STALE, play, MEMBER, keys.without_confirm())
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_without_a_quorum_the_far_side_accepts_a_revoked_token():
     find_broken_promise(STALE, play, MEMBER.without(", quorum=HOSTS"), TOKENS)
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_without_the_check_of_readiness_the_far_side_accepts_a_revoked_token():
     unchecked = TOKENS.recipe.without("check_ready(cluster)\n    return", instead="return")
     find_broken_promise(STALE, play, MEMBER, Tokens(unchecked))

@@ -6,6 +6,7 @@ import random
 import pytest
 
 from tests.runtime.replicas.deployment import play
+from tests.tiers import slow
 from trio_gossip.testing import AsyncioNetwork, GossipNetwork
 
 VOTERS = ["v1", "v2", "v3"]
@@ -187,7 +188,7 @@ class History:
 
 
 @pytest.mark.history(8, quick=0)
-@pytest.mark.parametrize("settings", [{}, {"quorum": VOTERS}], ids=["no quorum", "quorum"])
+@pytest.mark.parametrize("settings", [{}, slow({"quorum": VOTERS})], ids=["no quorum", "quorum"])
 def test_replicas_converge_and_lose_no_settled_write(gossip_seed, settings):
     async def scene(site):
         site.settings.update(settings)

@@ -149,6 +149,7 @@ def test_the_model_notices_members_that_send_no_records(monkeypatch):
     assert "once-only job ran again" in History(1, Build()).play(steps=3).faults
 
 
+@pytest.mark.slow
 def test_the_model_notices_members_that_ignore_each_others_entries(monkeypatch):
     monkeypatch.setattr(Tables, "_set", lambda self, peer, name, row: None)
     assert "two runners" in History(1, Build()).play(steps=0).faults

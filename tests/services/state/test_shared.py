@@ -17,6 +17,7 @@ from tests.services.state.replicas import (
 )
 from tests.services.state.shared_model import THIS, SharedModel
 from tests.services.state.world import START_MS, StateWorld
+from tests.tiers import slow
 from trio_gossip.services._state.records import Outcome, Record, Scope
 from trio_gossip.services._state.shared import CENTURY_MS, SharedStore
 from trio_gossip.services._state.wire import (
@@ -167,7 +168,7 @@ def test_no_key_is_lost_or_resurrected_despite_clock_skew_and_isolation(gossip_s
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("limits", [{"deletions": 2}, {"records": 24, "owner_records": 8}])
+@pytest.mark.parametrize("limits", [{"deletions": 2}, slow({"records": 24, "owner_records": 8})])
 @pytest.mark.history(1)
 def test_collecting_tombstones_may_resurrect_keys_but_loses_none(gossip_seed, limits):
     seeds = range(gossip_seed, gossip_seed + 40)

@@ -7,6 +7,7 @@ import pytest
 
 from tests.services.state.replicas import NOW, made
 from tests.services.state.shared_model import SharedModel
+from tests.tiers import slow
 from trio_gossip._runtime.store.file import StoreFile
 from trio_gossip._runtime.store.table import Backlog, Table
 from trio_gossip.services._state.records import Record
@@ -125,7 +126,7 @@ def test_restarts_from_files_neither_lose_nor_resurrect_a_key(gossip_seed):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("limits", [{"deletions": 2}, {"records": 24, "owner_records": 8}])
+@pytest.mark.parametrize("limits", [slow({"deletions": 2}), {"records": 24, "owner_records": 8}])
 @pytest.mark.history(1)
 def test_a_file_may_resurrect_a_key_whose_tombstone_is_gone_but_loses_none(gossip_seed, limits):
     seeds = range(gossip_seed, gossip_seed + 30)
