@@ -61,16 +61,17 @@ def test_an_absent_member_fetches_the_new_key_until_the_grace_period_is_ended(st
 
 
 @in_each_direction
-def test_a_member_that_was_stopped_after_the_switch_drops_the_removed_key(start, names, tmp_path):
+def test_a_member_that_was_stopped_after_the_switch_drops_the_removed_key(start, names):
     returning, peer = names
     keyring = Keyring([OLD, NEW])
     keyring.use(NEW)
-    returned = start(returning, keyring, start(peer, Keyring([NEW])))
+    after_removal = Keyring([OLD, NEW])
+    after_removal.use(NEW)
+    after_removal.remove(OLD)
+    returned = start(returning, keyring, start(peer, after_removal))
     returned("meet", peer)
     returned("wait_for_one_key")
     assert returned("list_keys") == {name: [NEW.fingerprint] for name in names}
-    if returning == "new":  # its peer only lacks the key, and may be a newcomer
-        assert Keyring.load(tmp_path / "new.keys").snapshot.unconfirmed == (OLD.id,)
 
 
 @pytest.mark.parametrize(

@@ -20,15 +20,10 @@ async def main(seed):
         await cluster.wait_ready()
         count = 0
         for key, case in random_values["cases_by_key"]().items():
-            if (payload := cluster.shared.get(key)) is None:  # the writer has refused it
+            if cluster.shared.get(key) is None:  # the writer has refused it
                 continue
             count += 1
-            try:
-                read = cluster.shared.get(SharedValue(key, case.reader))
-            except ValueError:
-                if payload.startswith(b"\xc1"):  # attachments, which a release may not know
-                    continue
-                raise
+            read = cluster.shared.get(SharedValue(key, case.reader))
             if random_values["picture"](read) != case.expected:
                 print(f"{key}: {read!a}")
         print(f"read {count}")

@@ -35,21 +35,6 @@ class Build:
     def previous(cls, folder):
         return cls(unpack(folder, ("trio_gossip",)))
 
-    def board(self, *arguments, outvoted_limit, host_responds, record_changed):
-        if hasattr(self.Board, "count_hosts"):  # 0.19 takes these after the construction
-            board = self.Board(*arguments)
-            board.count_hosts(outvoted_limit, host_responds)
-            board.records.on_change.append(record_changed)
-            return board
-        listener = self.BoardListener()
-        listener.record_changed = record_changed
-        return self.Board(
-            *arguments,
-            listener=listener,
-            outvoted_limit=outvoted_limit,
-            host_responds=host_responds,
-        )
-
     def member(self, process, *, is_suspect):
         return self._member(process.name, process.life, process.tags, is_suspect)
 

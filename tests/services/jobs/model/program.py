@@ -16,14 +16,16 @@ class Program:
     def __init__(self, process, ledger):
         self.process, self.ledger = process, ledger
         self.world, self.build = process.world, process.build
-        self.board = self.build.board(
+        listener = self.build.BoardListener()
+        listener.record_changed = self._save
+        self.board = self.build.Board(
             process.name,
             LEASE,
             process.wall_us,
             self.notify,
+            listener=listener,
             outvoted_limit=WAIT_SECONDS,
             host_responds=process.host_responds,
-            record_changed=self._save,
         )
         self.service = self.build.Jobs(self.board, lambda: self.world.now, RETRY, lambda: None)
         self.service.attach(process)
