@@ -138,7 +138,7 @@ def test_a_key_beside_a_full_folder_stays_the_key_when_there_is_room_again(full_
     full_folders.clear()
     assert UserKey.load() == key
     key.restore()
-    assert path.read_text() == key.text  # members of 0.19 look only there
+    assert path.read_text() == key.text  # the first folder, where a new process looks first
 
 
 def test_a_vanished_key_is_put_back_beside_a_full_folder(full_folders):

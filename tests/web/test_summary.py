@@ -195,19 +195,9 @@ async def test_missing_keys_are_not_shown_as_no_keys(browser):
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_a_worker_of_the_previous_release_is_neither_green_nor_a_problem(
-    gossip_network, browser
-):
-    as_before = """{
-      const original = fetchJson;
-      fetchJson = async (path) => {
-        const body = await original(path);
-        const { is_ready, cause, traffic, troubles } = body;
-        return path === "status" ? { is_ready, cause, traffic, troubles } : body;
-      };
-    }"""
+async def test_unknown_keys_are_neither_green_nor_a_problem(gossip_network, browser, monkeypatch):
+    monkeypatch.setattr(_app, "keys_missing", lambda _: "they are being fetched")
     async with gossip_network.clusters("a") as (a,), open_page(browser, a) as page:
-        await page.value(as_before)
         await page.shows("Not everything could be checked on a", "#verdict")
-        await page.shows("runs an older version", "#trouble")
+        await page.shows("unknown, because they are being fetched", "#trouble")
         assert await page.each("#link", "innerText") == ["live"]

@@ -27,21 +27,16 @@ if TYPE_CHECKING:
 
 # A refusal is a frame, and begins with a zero byte.
 _SYNC: Final = b"\x01"
-_SYNCED: Final = b"\x02"
 _FAILED: Final = b"\x03"
 _ON_DISK: Final = b"\x04"
 _IN_MEMORY: Final = b"\x05"
 
 _ASKS_WHERE: Final = b"\x01"
-"""Follows the life in an opening frame, and asks for ``_ON_DISK`` or ``_IN_MEMORY`` in place of
-``_SYNCED``. A member of 0.19 ignores it, and would take those responses for failures.
+"""Follows the life in an opening frame. Without it, a member of 0.20 responds with neither
+``_ON_DISK`` nor ``_IN_MEMORY``.
 """
 
-_STORAGE_BY_RESPONSE: Final = {
-    _SYNCED: Storage.UNTOLD,
-    _ON_DISK: Storage.DISK,
-    _IN_MEMORY: Storage.MEMORY,
-}
+_STORAGE_BY_RESPONSE: Final = {_ON_DISK: Storage.DISK, _IN_MEMORY: Storage.MEMORY}
 
 
 class _NotSyncedError(Exception):
@@ -134,12 +129,9 @@ async def serve_syncs(
     host: DriverHost, store: Keeper | None, payload: bytes, stream: trio.abc.Stream
 ) -> None:
     """Sync the store for each request on a stream. A member without a store responds at once."""
-    life = host.engine.local.life
-    if decode_life(payload) != life:
+    if decode_life(payload) != host.engine.local.life:
         return  # the writer knows what another process had
-    success = _SYNCED
-    if payload.startswith(encode_life(life) + _ASKS_WHERE):
-        success = _IN_MEMORY if store is None else _ON_DISK
+    success = _IN_MEMORY if store is None else _ON_DISK
     seconds = host.config.stream_timeout
     request = _SYNC
     with suppress(*STREAM_ERRORS):

@@ -41,7 +41,6 @@ KINDS = {
     "memory": (Storage.MEMORY, LATER),
     "fetching": (Storage.MEMORY, Writes()),
     "silent": (Storage.UNKNOWN, Writes()),
-    "old": (Storage.UNTOLD, LATER),
 }
 
 
@@ -99,11 +98,9 @@ def test_memory_counts_only_once_it_has_the_writes():
 
 
 @pytest.mark.parametrize("third", ["slow", "silent"])
-@pytest.mark.parametrize("second", ["memory", "old"])
-def test_memory_does_not_overtake_a_host_that_may_have_a_store(second, third):
-    assert gaps_of(f"memory {second} {third}") == [(third, Reason.UNSYNCED)]
+def test_memory_does_not_overtake_a_host_that_may_have_a_store(third):
+    assert gaps_of(f"memory memory {third}") == [(third, Reason.UNSYNCED)]
 
 
-@pytest.mark.parametrize("hosts", ["old old", "old memory", "old disk", "old memory disk"])
-def test_a_host_of_the_previous_release_counts_beside_either_kind(hosts):
-    assert gaps_of(hosts) == []
+def test_a_lone_host_is_not_blamed_for_having_no_store():
+    assert gaps_of("memory") == []  # the lack of a quorum has a gap of its own

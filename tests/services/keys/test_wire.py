@@ -125,6 +125,8 @@ def test_a_malformed_request_is_rejected(at, value):
 def test_a_malformed_response_is_rejected(items):
     with pytest.raises(DecodeError):
         decode_answer_untrusted(dumps(items))
+    with pytest.raises(DecodeError):
+        decode_removals_untrusted(dumps(items))
 
 
 def test_removals_travel_in_whole_seconds_and_only_on_request():
@@ -136,4 +138,4 @@ def test_removals_travel_in_whole_seconds_and_only_on_request():
         Removal(b"cccc", 2**32 - 2, 2),
     ]
     assert decode_removals_untrusted(encode_answer("", (b"aaaa",), "", [])) == []
-    assert decode_removals_untrusted(encode_answer("", (b"aaaa",))) is None
+    assert decode_removals_untrusted(encode_answer("", (b"aaaa",))) == []

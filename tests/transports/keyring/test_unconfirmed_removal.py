@@ -12,14 +12,11 @@ def store_of(keyring):
     return KeyringStore(keyring, lambda: "")
 
 
-@pytest.fixture(params=["a peer lacks it", "fetched"])
-def keyring(request):
-    keyring = Keyring([OLD, NEW])
-    if request.param == "fetched":
-        keyring.replace([NEW])
-    else:
-        keyring.use(NEW)
-        store_of(keyring).give_up(OLD.id)
+@pytest.fixture
+def keyring():
+    """Provide a keyring that has lost its key by fetching a peer's keys."""
+    keyring = Keyring([OLD])
+    keyring.replace([NEW])
     return keyring
 
 

@@ -2,8 +2,8 @@
 
 A member may write before it has had those keys. After a restart, a file with only such writes must
 not pass for the cluster's. The table has one row, which can only rise from ``_UNFILLED`` to
-``_FILLED``, so the processes of a host need not agree. A file without the row, as 0.19 and
-``open_cluster`` write it, counts as filled if it has any key.
+``_FILLED``, so the processes of a host need not agree. A file without the row, such as a store
+of 0.19 or one of ``open_cluster``, counts as filled if it has any key.
 """
 
 from __future__ import annotations

@@ -45,8 +45,6 @@ class Storage(Enum):
 
     UNKNOWN = auto()
     """It has not responded yet."""
-    UNTOLD = auto()
-    """It runs 0.19, whose response is the same with a store and without one."""
     MEMORY = auto()
     DISK = auto()
 
@@ -105,7 +103,7 @@ def copy_gaps(needed: Writes, hosts: Sequence[Sequence[Copy]], majority: int) ->
     if unsaved := lagging(others):
         return _unsynced(unsaved)
 
-    # While a cluster without any store is upgraded, its members of 0.19 cannot say so.
+    # Where no store is known, the lack of one is not what keeps the hosts from a majority.
     knows_of_store = any(copy.storage is Storage.DISK for host in others for copy in host)
     if knows_of_store and len(diskless) < majority:
         return [Gap(copy.member.name, Reason.NO_STORE) for host in diskless for copy in host]

@@ -6,7 +6,7 @@ peers for their removals: when one appears, after an accusation, and after a ful
 exchange, which can be the only sign of an absence during which the peers have forgotten it.
 
 A peer must name the key as removed, with no grace left. That it lacks the key proves nothing,
-because it may never have been given it. Only a peer of 0.19 cannot say more.
+because it may never have been given it.
 """
 
 from __future__ import annotations
@@ -22,7 +22,6 @@ from trio_gossip.services._keys.wire import (
     KeyPhase,
     KeyRequest,
     Removal,
-    decode_answer_untrusted,
     decode_removals_untrusted,
     encode_request,
 )
@@ -80,10 +79,6 @@ class Leftovers:
         self._removed: Callable[[], dict[bytes, float]] = getattr(
             store, "removed", dict[bytes, float]
         )
-        self._give_up: Callable[[bytes], None] = getattr(
-            store, "give_up", partial(store.remove, leaked=True)
-        )
-        self._superseded_at_start = self._superseded()
         self._first_contact = math.inf
         self._changed_at: dict[bytes, float] = {}
         """When each key was last installed or removed, if this process knows that."""
@@ -173,12 +168,8 @@ class Leftovers:
             self._retry(peer, attempt)
             return
         try:
-            keys = decode_answer_untrusted(response).keys
             removals = decode_removals_untrusted(response)
         except DecodeError:
-            return
-        if removals is None:
-            self._give_up_lacking(keys)
             return
         graces: list[float] = []
         for removal in removals:
@@ -193,18 +184,6 @@ class Leftovers:
                 self._changed()
         if graces:
             self._plan(peer, min(graces))
-
-    def _give_up_lacking(self, keys: tuple[str, ...]) -> None:
-        """Apply the rule of 0.19 to the keys of such a peer, which names no removals.
-
-        The peer may never have had the key, so no other member is told of a removal.
-        """
-        if keys[0] != self._store.ids()[0].hex():
-            return  # one of the two is at another step, and may still need the key
-        for key_id in sorted(self._superseded_at_start & self._superseded()):
-            if key_id.hex() not in keys and key_id not in self._installed_again:
-                self._give_up(key_id)
-                self._changed()
 
     def _has_missed(self, key_id: bytes, removed_at: float | None) -> bool:
         """Return whether a peer's removal applies here, where the key may have been added again."""

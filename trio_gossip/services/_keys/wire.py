@@ -148,10 +148,7 @@ def decode_request_untrusted(payload: bytes) -> KeyRequest:
 def encode_answer(
     error: str, ids: tuple[bytes, ...], warning: str = "", removals: Sequence[Removal] | None = None
 ) -> bytes:
-    """Encode a response. An empty ``error`` means success.
-
-    Pass ``removals`` only if the request has asked for them, because 0.19 rejects them.
-    """
+    """Encode a response. An empty ``error`` means success. ``removals`` are sent on request."""
     more: list[str | bytes] = []
     if removals is not None:
         more = [_printable(warning), b"".join(map(_pack_removal, removals[-IDS_MAX:]))]
@@ -191,18 +188,19 @@ def decode_answer_untrusted(payload: bytes) -> KeyAnswer:
     return KeyAnswer(ok=not error, error=error, keys=keys, warning=warning)
 
 
-def decode_removals_untrusted(payload: bytes) -> list[Removal] | None:
-    """Decode the removals in a response, or return None if it has no such item.
+def decode_removals_untrusted(payload: bytes) -> list[Removal]:
+    """Decode the removals in a response. One without that item names none.
 
     Raises:
-        DecodeError: The item is malformed.
+        DecodeError: The payload is not a valid response.
     """
+    decode_answer_untrusted(payload)  # a response is valid only as a whole
     return _removals_in(_items(payload, 3, 4, 5)[4:])
 
 
-def _removals_in(optional: list[object]) -> list[Removal] | None:
+def _removals_in(optional: list[object]) -> list[Removal]:
     if not optional:
-        return None
+        return []
     packed = data(optional[0], IDS_MAX * _REMOVAL.size)
     if len(packed) % _REMOVAL.size:
         raise DecodeError("field")

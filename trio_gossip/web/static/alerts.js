@@ -60,7 +60,7 @@ function troubleProblems({ troubles }) {
   });
 }
 
-function certificateProblems({ certificate_seconds_left: secondsLeft = {} }) {
+function certificateProblems({ certificate_seconds_left: secondsLeft }) {
   return Object.entries(secondsLeft).filter(([, seconds]) => seconds < CERTIFICATE_DAYS * 86400).map(([name, seconds]) => {
     if (seconds <= 0) return ownProblem("members", "failed", `has a certificate (${name}) that has expired`);
     return ownProblem("members", "suspect", `has a certificate (${name}) that expires within ${counted(Math.ceil(seconds / 86400), "day")}`);
@@ -70,7 +70,7 @@ function certificateProblems({ certificate_seconds_left: secondsLeft = {} }) {
 /** Make a check for a counter that has risen `within` some minutes, at each of the last `lasting` minutes too. */
 function rising(counter, { within, lasting = 0 }, card, text) {
   return ({ rises }) => {
-    const minutes = (rises?.[counter] ?? []).map((seconds) => seconds / 60);
+    const minutes = (rises[counter] ?? []).map((seconds) => seconds / 60);
     for (let ago = 0; ago <= lasting; ago += 1) {
       if (!minutes.some((age) => age >= ago && age < ago + within)) return [];
     }
@@ -92,8 +92,7 @@ function workerProblems({ missing }) {
   return missing.length ? [{ card: "calls", tone: "suspect", name: listed(missing), text: "gave no figures" }] : [];
 }
 
-/** Say what the page could not find out. A worker of an older version can take over its address. */
-function unknowns({ rises, keys_missing: keysMissing }) {
-  if (!rises) return [ownProblem("members", UNKNOWN, "runs an older version, which does not report its certificates or recent losses")];
+/** Say what the page could not find out. */
+function unknowns({ keys_missing: keysMissing }) {
   return keysMissing ? [{ card: "shared", tone: UNKNOWN, name: "Keys and jobs", text: `are unknown, because ${keysMissing}` }] : [];
 }
