@@ -24,7 +24,7 @@ SCRIPT = _app._STATIC["/live.js"].text
 (GROUP,) = yaml.safe_load((ROOT / "docs/deploy/alerts.yaml").read_text("utf-8"))["groups"]
 RULES = {rule["alert"]: rule for rule in GROUP["rules"]}
 
-HEALTHY = {"cause": None, "troubles": [], "rises": {}}
+HEALTHY = {"cause": None, "troubles": [], "certificate_seconds_left": {}, "rises": {}}
 DAY = 86400
 JOB = {"key": "j", "state": "running", "problem": None}
 EVERY_3_MINUTES = [660, 480, 300, 120]
