@@ -7,7 +7,7 @@ import pytest
 import trio
 import trio.testing
 
-from tests.transports.memory.helpers import UNUSED_ADDRESS, hosts
+from tests.transports.memory.helpers import UNUSED_ADDRESS, connect, hosts
 from trio_gossip._model.addresses import Address
 from trio_gossip.transport import Packet, Refused
 from trio_gossip_transports import MemoryNetwork
@@ -99,6 +99,31 @@ async def test_a_receiver_that_sleeps_is_woken_for_an_earlier_arrival():
         await trio.testing.wait_all_tasks_blocked()
         near.send_packet(b"near", here.local_address)
     assert arrivals == [(b"near", pytest.approx(1.0)), (b"far", pytest.approx(10.0))]
+
+
+async def test_traffic_wakes_only_the_task_that_reads_it_and_only_when_it_arrives():
+    """Needless steps of tasks would be a fifth of what a test in the kit costs."""
+    _, left, right = hosts(latency=1.0)
+    sender, receiver = await connect(left, right)
+    started = trio.current_time()
+    steps = []
+
+    class Steps(trio.abc.Instrument):
+        def before_task_step(self, task):
+            if task.parent_nursery is nursery:
+                steps.append((task.name, trio.current_time() - started))
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(right.receive_packets, name="packets")
+        nursery.start_soon(receiver.receive_some, name="bytes")
+        nursery.start_soon(right.accept_stream, name="streams")
+        await trio.testing.wait_all_tasks_blocked()
+        trio.lowlevel.add_instrument(Steps())
+        left.send_packet(b"x", right.local_address)
+        await sender.send_all(b"x")
+        await trio.sleep(10)
+        assert sorted(steps) == [("bytes", 1.0), ("packets", 1.0)]
+        nursery.cancel_scope.cancel()
 
 
 @pytest.mark.parametrize("latency", [0.0005, (0.0, 1.0)])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter, deque
 from heapq import heappush
 from itertools import count
@@ -83,14 +84,23 @@ class Endpoint:
     """The open streams. A dict serves as an ordered set."""
     counts: Counter[str] = attrs.Factory(Counter[str])
     changed: Signal = attrs.Factory(Signal)
+    """Notified when the backlog changes, and when the transport closes."""
+    arrived: Signal = attrs.Factory(Signal)
+    """Notified when a datagram or a refusal arrives, and when the transport closes."""
+
+    @property
+    def next_arrival(self) -> float:
+        """Return the arrival time of the first datagram or refusal, or infinity without one."""
+        datagram = self.inbox[0][0] if self.inbox else math.inf
+        refusal = self.refusals[0][0] if self.refusals else math.inf
+        return min(datagram, refusal)
 
     def put(
         self, arrival: float, sequence: int, packet: Packet, sender: Endpoint, address: Address
     ) -> None:
-        """Queue a datagram, and wake the receiver if this datagram is now the next to arrive."""
+        """Queue a datagram, and wake the receiver when it arrives."""
         heappush(self.inbox, (arrival, sequence, packet, sender, address))
-        if self.inbox[0][1] == sequence:
-            self.changed.notify()
+        self.arrived.notify_at(arrival)
 
     def forget_stream(self, stream: MemoryStream) -> None:
         """Remove a closed stream from this endpoint."""
@@ -189,7 +199,7 @@ class Fabric:
         # not get the refusal.
         if refusal_arrival is not None and self.endpoints.get(sender.address) is sender:
             heappush(sender.refusals, (refusal_arrival, next(self.sequence), target))
-            sender.changed.notify()  # wake a receiver that is waiting for the next datagram
+            sender.arrived.notify_at(refusal_arrival)
 
     def remove(self, endpoint: Endpoint) -> None:
         """Release an address. Datagrams in flight to it are refused, and unread ones are lost."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 import random
-from contextlib import nullcontext
 from typing import Final, TypedDict
 
 import attrs
@@ -24,26 +23,31 @@ class Signal:
     __slots__ = ("_waiting",)
 
     def __init__(self) -> None:
-        self._waiting: dict[trio.Event, None] = {}
+        self._waiting: dict[trio.CancelScope, None] = {}
 
     def notify(self) -> None:
         """Wake all tasks that are waiting now. Tasks that wait later are not affected."""
-        for event in self._waiting:
-            event.set()
+        for scope in self._waiting:
+            scope.cancel()
+
+    def notify_at(self, time: float) -> None:
+        """Wake the tasks that are waiting now when trio's clock reaches ``time``, at the latest."""
+        for scope in self._waiting:
+            if time < scope.deadline:
+                scope.deadline = time
 
     @staticmethod
     async def wait_any(*signals: Signal, until: float = math.inf) -> None:
         """Wait until any of ``signals`` is notified, or until trio's clock reaches ``until``."""
-        event = trio.Event()
+        scope = trio.CancelScope(deadline=until)
         for signal in signals:
-            signal._waiting[event] = None
+            signal._waiting[scope] = None
         try:
-            # Most waits have no deadline, and a cancel scope costs more than the wait itself.
-            with nullcontext() if until == math.inf else trio.move_on_at(until):
-                await event.wait()
+            with scope:
+                await trio.sleep_forever()
         finally:
             for signal in signals:
-                signal._waiting.pop(event, None)  # the same signal may be passed twice
+                signal._waiting.pop(scope, None)  # the same signal may be passed twice
 
 
 def _check_probability(_: object, attribute: attrs.Attribute[float], value: float) -> None:

@@ -81,15 +81,12 @@ class MemoryTransport(Transport[MemoryStatistics]):
         """Wait for datagrams and return up to 32, or an empty batch if a refusal arrives first."""
         self._check_open()
         with self._receiving:
-            await trio.lowlevel.checkpoint()
-            while not (packets := self.receive_packets_nowait()):
-                if self._has_new_refusals():
-                    break
-                due = [
-                    heap[0][0] for heap in (self._endpoint.inbox, self._endpoint.refusals) if heap
-                ]
-                await Signal.wait_any(self._endpoint.changed, until=min(due, default=math.inf))
-            return packets
+            while True:
+                # The wait is the checkpoint, also if something has arrived already.
+                await Signal.wait_any(self._endpoint.arrived, until=self._endpoint.next_arrival)
+                packets = self.receive_packets_nowait()
+                if packets or self._has_new_refusals():
+                    return packets
 
     def receive_packets_nowait(self) -> list[Packet]:
         """Return up to 32 datagrams that have arrived, without waiting."""
@@ -202,6 +199,7 @@ class MemoryTransport(Transport[MemoryStatistics]):
             for stream in list(self._endpoint.streams):
                 stream.close_now(is_reset=True)
             self._endpoint.changed.notify()
+            self._endpoint.arrived.notify()
 
     def _check_open(self) -> None:
         if self._is_closed:
