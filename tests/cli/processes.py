@@ -6,22 +6,31 @@ import inspect
 import json
 import os
 import shutil
+import signal
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, closing, contextmanager
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 import pytest
 import trio
 from click.testing import CliRunner, Result
 
+from tests.process.forked import Forked
 from trio_gossip.cli.commands import commands
 
 ROOT = Path(__file__).parents[2]
 COMMAND = [sys.executable, "-m", "trio_gossip"]
+IMPORTS = """
+import runpy
+import trio_gossip.cli.agent.agent, trio_gossip.cli.commands
+import trio_gossip_transports._encrypted.transport
+"""
+"""What a forked command has already imported."""
+
 ANY_PORT = "127.0.0.1:0"
 PATIENCE = 60
 """Timeout in seconds for waiting for a line. No test result depends on its value."""
@@ -96,10 +105,47 @@ def run_to_end(*options: str, **more: Any) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, text=True, timeout=2 * PATIENCE, check=False, **more)
 
 
+class ForkedCommand:
+    """A command in a forked process, with those parts of ``trio.Process`` that tests use."""
+
+    def __init__(self, options: Sequence[str], prelude: str) -> None:
+        code = f"{prelude}\nrunpy.run_module('trio_gossip', run_name='__main__')"
+        errors, their_errors = os.pipe()
+        self._forked = Forked(IMPORTS, code, *options, stderr=their_errors, env=environment())
+        os.close(their_errors)
+        self.pid = self._forked.pid
+        self.stdin = _as_stream(self._forked.stdin)
+        self.stdout = _as_stream(self._forked.stdout)
+        self.stderr = trio.lowlevel.FdStream(errors)
+
+    def send_signal(self, number: int) -> None:
+        self._forked.send_signal(number)
+
+    def terminate(self) -> None:
+        self.send_signal(signal.SIGTERM)
+
+    def kill(self) -> None:
+        self.send_signal(signal.SIGKILL)
+
+    async def wait(self) -> int:
+        await trio.lowlevel.wait_readable(self._forked.reports)
+        return self._forked.wait()
+
+    def close(self) -> None:
+        with self._forked:
+            for stream in (self.stdin, self.stdout, self.stderr):
+                stream.close()
+
+
+def _as_stream(pipe: IO[str]) -> trio.lowlevel.FdStream:
+    with pipe:
+        return trio.lowlevel.FdStream(os.dup(pipe.fileno()))
+
+
 class Running:
     """A subprocess whose output lines are read on demand."""
 
-    def __init__(self, process: trio.Process) -> None:
+    def __init__(self, process: trio.Process | ForkedCommand) -> None:
         self.process = process
         self.lines: list[str] = []
         self._rest = b""
@@ -168,37 +214,48 @@ class Running:
 
 
 @asynccontextmanager
-async def running(*options: str, prefix: Sequence[str] = (), **more: Any) -> AsyncIterator[Running]:
+async def _started(command: Sequence[str], **more: Any) -> AsyncIterator[trio.Process]:
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+    process = await trio.lowlevel.open_process(command, env=environment(), **(pipes | more))
+    try:
+        yield process
+    finally:
+        process.kill()
+        with trio.CancelScope(shield=True):
+            await process.wait()
+        for stream in filter(None, (process.stdin, process.stdout, process.stderr)):
+            await trio.aclose_forcefully(stream)
+
+
+@asynccontextmanager
+async def running(
+    *options: str, prelude: str = "", prefix: Sequence[str] = (), **more: Any
+) -> AsyncIterator[Running]:
     """Start a command, and kill it at the end of the block if it is still running.
+
+    The process is forked, which saves its imports. Only with ``prefix`` or ``more`` is it a new
+    Python.
 
     Args:
         options: The command's arguments.
+        prelude: Code that a forked process runs first, for example to shorten a limit.
         prefix: A wrapper command, for example one that enters another namespace.
         more: Keyword arguments for starting the process.
     """
-
-    async def kill(process: trio.Process) -> None:
-        process.kill()
-
-    async with trio.open_nursery() as nursery:
-        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-        start = partial(
-            trio.run_process,
-            [*prefix, *COMMAND, *options],
-            env=environment(),
-            check=False,
-            deliver_cancel=kill,
-            **(pipes | more),
-        )
-        process = await nursery.start(start)
+    async with AsyncExitStack() as stack:
+        if prefix or more:
+            assert not prelude
+            process = await stack.enter_async_context(
+                _started([*prefix, *COMMAND, *options], **more)
+            )
+        else:
+            process = stack.enter_context(closing(ForkedCommand(options, prelude)))
         run = Running(process)
-        if process.stderr is not None:
-            nursery.start_soon(run.read_errors)
-        yield run
-        nursery.cancel_scope.cancel()
-    for stream in (process.stdin, process.stdout, process.stderr):
-        if stream is not None:
-            await trio.aclose_forcefully(stream)
+        async with trio.open_nursery() as nursery:
+            if process.stderr is not None:
+                nursery.start_soon(run.read_errors)
+            yield run
+            nursery.cancel_scope.cancel()
 
 
 @asynccontextmanager

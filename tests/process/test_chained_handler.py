@@ -1,18 +1,18 @@
 """A program that outlives a SIGTERM which its own handler has passed on is told why."""
 
-import os
-import subprocess
-import sys
-
 import pytest
+
+from tests.process.forked import run_forked
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
-HEAD = """
+IMPORTS = """
 import logging, os, signal, sys, threading, time, trio
 from trio_gossip import open_member, start_member
 from trio_gossip._process import chained_handler, signals
+"""
 
+HEAD = """
 signal.alarm(50)
 chained_handler.WARNING_SECONDS = 2
 signals.OWN_HANDLER_SECONDS = 0.05
@@ -64,25 +64,14 @@ finally:
 }
 
 
-def run(code):
-    return subprocess.run(
-        [sys.executable, "-c", HEAD + code],
-        env=os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)},
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
-
-
 @pytest.mark.parametrize("reason", PROGRAMS)
 def test_the_warning_says_why_the_program_still_runs(reason):
-    warning = run(PROGRAMS[reason]).stdout
+    warning = run_forked(IMPORTS, HEAD + PROGRAMS[reason]).stdout
     assert warning.startswith("the program still runs 2 s after its own handler passed SIGTERM on")
     assert reason in warning
 
 
 def test_a_program_that_ends_in_time_neither_gets_the_warning_nor_waits_for_it():
     code = "chained_handler.WARNING_SECONDS = 300; start_member(**arguments); terminate(sys.exit)"
-    ended = run(code)
+    ended = run_forked(IMPORTS, HEAD + code)
     assert (ended.returncode, ended.stdout) == (0, "")

@@ -1,23 +1,23 @@
 """Programs that end without closing their member, and what a member leaves behind in a process."""
 
-import os
 import signal
-import subprocess
-import sys
 
 import pytest
 
+from tests.process.forked import run_forked
 from trio_gossip import start_member
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
-HEAD = """
+IMPORTS = """
 import asyncio, atexit, logging, os, signal, sys, threading, time
 from functools import partial
 from threading import Event, Thread
 from tests.drivers import driver_of
 from trio_gossip import ClusterStoppedError, current_job, open_member, start_member
+"""
 
+HEAD = """
 signal.alarm(50)
 logging.basicConfig(level="ERROR")
 logging.getLogger("trio_gossip.drain").setLevel("WARNING")
@@ -200,14 +200,7 @@ asyncio.run(main())
 
 def run(code):
     with start_member("a", "127.0.0.1:0", leave_linger=0) as a:
-        ended = subprocess.run(
-            [sys.executable, "-c", HEAD + code, str(a.local.address)],
-            env=os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)},
-            capture_output=True,
-            text=True,
-            timeout=60,
-            check=False,
-        )
+        ended = run_forked(IMPORTS, HEAD + code, str(a.local.address))
         assert (ended.stderr, a.member("b").state) == ("", "left")
     return ended.returncode, " ".join(ended.stdout.split())
 
@@ -500,6 +493,7 @@ async def on_asyncio():
     await with_tasks()
     print(*set(vars(loop)) - before)
 
+gc.unfreeze()  # the fork server's objects, whose number would fall
 before = look()
 for use in (with_threads, lambda: asyncio.run(on_asyncio()), partial(trio.run, with_tasks)):
     use()

@@ -3,25 +3,29 @@
 from __future__ import annotations
 
 import signal
+import subprocess
 import sys
 
 import pytest
 import trio
 
 from tests.cli.processes import AS_PROCESS_1, PATIENCE, environment, needs_containers
+from tests.process.forked import run_forked
 from trio_gossip import MemberFailed, MemberLeft, open_member
 
 pytestmark = pytest.mark.sockets
 
 HERE = "127.0.0.1:0"
 
-PROGRAM = """
+IMPORTS = """
 import os, signal, sys
 from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 import trio
 from trio_gossip import open_member
+"""
 
+HEAD = """
 signal.alarm(60)
 member = partial(open_member, bind="127.0.0.1:0", join=sys.argv[1:])
 terminate = partial(os.kill, os.getpid(), signal.SIGTERM)
@@ -43,24 +47,26 @@ async def slowly_closing(name):
 """
 
 
-async def run(code, *names, prefix=()):
+def run_as_process_1(imports, code, *arguments):
+    command = [*AS_PROCESS_1, sys.executable, "-c", imports + code, *arguments]
+    return subprocess.run(
+        command, env=environment(), capture_output=True, text=True, timeout=PATIENCE, check=False
+    )
+
+
+async def run(code, *names, runner=run_forked):
     """Run a program; return its exit code, output, errors, and how a peer saw its members end."""
     ends = {}
     with trio.fail_after(PATIENCE):
         async with open_member("watcher", HERE) as watcher:
             with watcher.events() as events:
-                done = await trio.run_process(
-                    [*prefix, sys.executable, "-c", PROGRAM + code, str(watcher.local.address)],
-                    env=environment(),
-                    capture_stdout=True,
-                    capture_stderr=True,
-                    check=False,
-                )
+                seed = str(watcher.local.address)
+                done = await trio.to_thread.run_sync(runner, IMPORTS, HEAD + code, seed)
                 while len(ends) < len(names):
                     event = await anext(events)
                     if isinstance(event, MemberFailed | MemberLeft):
                         ends[event.member.name] = type(event)
-    return done.returncode, done.stdout.decode().splitlines(), done.stderr.decode(), ends
+    return done.returncode, done.stdout.splitlines(), done.stderr, ends
 
 
 ONE_MEMBER = """
@@ -78,15 +84,17 @@ with closing("outside"):
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("prefix", "code"),
+    ("runner", "code"),
     [
-        pytest.param((), -signal.SIGTERM, id="ordinary process"),
-        pytest.param(AS_PROCESS_1, 128 + signal.SIGTERM, id="process 1", marks=needs_containers),
+        pytest.param(run_forked, -signal.SIGTERM, id="ordinary process"),
+        pytest.param(
+            run_as_process_1, 128 + signal.SIGTERM, id="process 1", marks=needs_containers
+        ),
     ],
 )
-async def test_sigterm_leaves_and_runs_cleanup_before_the_process_exits(prefix, code):
+async def test_sigterm_leaves_and_runs_cleanup_before_the_process_exits(runner, code):
     lines = ["closed inside", "closed around", "closed outside"]
-    assert await run(ONE_MEMBER, "a", prefix=prefix) == (code, lines, "", {"a": MemberLeft})
+    assert await run(ONE_MEMBER, "a", runner=runner) == (code, lines, "", {"a": MemberLeft})
 
 
 ALREADY_ENDING = """

@@ -12,7 +12,6 @@ pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
 HEAD = """
 import asyncio, multiprocessing, os, signal, sys, threading, trio
-from concurrent.futures import ProcessPoolExecutor
 from trio_gossip import open_member, start_member
 
 arguments = dict(name="child", bind="127.0.0.1:0", join=[sys.argv[1]])
@@ -22,6 +21,15 @@ def terminate():
 """
 
 POOL = """
+import multiprocessing, runpy
+from concurrent.futures import ProcessPoolExecutor
+
+if __name__ == "__main__":
+    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+        print(type(pool.submit(runpy.run_path, "tasks.py").exception()).__name__)
+"""
+
+POOL_TASKS = """
 def threads():
     start_member(**arguments)
     terminate()
@@ -48,9 +56,7 @@ async def offer():
 def in_a_nursery():
     trio.run(offer)
 
-if __name__ == "__main__":
-    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
-        print(type(pool.submit(globals()[sys.argv[2]]).exception()).__name__)
+globals()[sys.argv[2]]()
 """
 
 FORKSERVER = """
@@ -86,13 +92,15 @@ with start_member(**arguments):
 def run(tmp_path):
     """Return a function that runs a program, and checks that its member leaves."""
 
-    def run(text, *arguments):
-        (tmp_path / "tasks.py").write_text(TASKS)
-        (program := tmp_path / "program.py").write_text(HEAD + text)
+    def run(text, *arguments, tasks=""):
+        (tmp_path / "tasks.py").write_text(tasks)
+        (program := tmp_path / "program.py").write_text(text)
         with start_member("observer", "127.0.0.1:0") as observer:
             events = observer.within(60).events()
             command = [sys.executable, program, str(observer.local.address), *arguments]
-            done = subprocess.run(command, capture_output=True, text=True, timeout=120)
+            done = subprocess.run(
+                command, cwd=tmp_path, capture_output=True, text=True, timeout=120
+            )
             end = next(each for each in events if isinstance(each, MemberFailed | MemberLeft))
         assert (type(end), done.stderr) == (MemberLeft, "")
         return done
@@ -102,12 +110,12 @@ def run(tmp_path):
 
 @pytest.mark.parametrize("task", ["threads", "on_asyncio", "on_trio", "in_a_nursery"])
 def test_sigterm_ends_a_worker_of_a_pool_as_it_does_without_a_member(run, task):
-    assert run(POOL, task).stdout == "BrokenProcessPool\n"
+    assert run(POOL, task, tasks=HEAD + POOL_TASKS).stdout == "BrokenProcessPool\n"
 
 
 def test_a_member_that_starts_while_a_child_of_forkserver_imports_leaves(run):
-    assert run(FORKSERVER).returncode == 0
+    assert run(HEAD + FORKSERVER, tasks=TASKS).returncode == 0
 
 
 def test_sigterm_still_drains_after_another_members_loop_has_closed(run):
-    assert run(AFTER_A_LOOP).returncode == -signal.SIGTERM
+    assert run(HEAD + AFTER_A_LOOP).returncode == -signal.SIGTERM

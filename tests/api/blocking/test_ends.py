@@ -1,27 +1,28 @@
 """The ways in which a member's process can exit, and the events that its peers see."""
 
-import os
 import signal
-import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tests.process.forked import run_forked
 from trio_gossip import MemberFailed, MemberLeft, start_member
 
 pytestmark = pytest.mark.sockets
 
 HERE = "127.0.0.1:0"
-SOON = 60
 
-HEAD = """
+IMPORTS = """
 import asyncio, multiprocessing, os, signal, sys, threading, time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from trio_gossip import Config, LocalProtocolError
 from trio_gossip import open_member, start_member
+"""
 
+HEAD = """
 signal.alarm(60)
 name, seed = sys.argv[1:]
 start = partial(start_member, name, "127.0.0.1:0", join=[seed])
@@ -116,14 +117,14 @@ loop.run_forever()
     "sigterm under asyncio": ("block(partial(signal_when_idle, signal.SIGTERM))", LEFT, TERM),
     "sigterm, main thread at its end": (
         """
-def is_asleep(thread):
-    with open(f"/proc/self/task/{thread.native_id}/stat") as stat:
+def is_main_thread_asleep():
+    with open(f"/proc/self/task/{os.getpid()}/stat") as stat:
         return stat.read().rpartition(") ")[2].startswith("S")
 
 def send():
     threading.main_thread().join()
     # CPython leaves a handler pending if its signal comes just before the thread blocks on a lock.
-    while not is_asleep(threading.main_thread()):
+    while not is_main_thread_asleep():
         pass
     os.kill(os.getpid(), signal.SIGTERM)
     time.sleep(60)
@@ -204,22 +205,18 @@ sys.exit(-child.exitcode)
 @pytest.mark.long
 @pytest.mark.usefixtures("unmeasured_children")
 def test_each_kind_of_process_exit_gives_the_expected_event_and_exit_code():
+    def run(name):
+        return run_forked(IMPORTS, HEAD + PROGRAMS[name][0], name, str(a.local.address))
+
     ends = {}
     with start_member("a", HERE) as a, a.events() as events:
-        started = {
-            name: subprocess.Popen(
-                [sys.executable, "-c", HEAD + code, name, str(a.local.address)],
-                env=os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)},
-                stderr=subprocess.PIPE,
-                text=True,
-            )
-            for name, (code, _, _) in PROGRAMS.items()
-        }
-        errors = {name: each.communicate(timeout=SOON)[1] for name, each in started.items()}
+        with ThreadPoolExecutor(len(PROGRAMS)) as pool:
+            ended = dict(zip(PROGRAMS, pool.map(run, PROGRAMS), strict=True))
+        errors = {name: each.stderr for name, each in ended.items()}
         while len(ends) < len(PROGRAMS):
             event = next(events)
             if isinstance(event, MemberLeft | MemberFailed):
-                ends[event.member.name] = type(event), started[event.member.name].returncode
+                ends[event.member.name] = type(event), ended[event.member.name].returncode
     assert ends == {name: (end, code) for name, (_, end, code) in PROGRAMS.items()}, errors
     if sys.version_info >= (3, 13):
         assert "KeyboardInterrupt" in errors.pop("child that is terminated")

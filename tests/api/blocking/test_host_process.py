@@ -3,10 +3,7 @@
 import asyncio
 import gc
 import math
-import os
 import signal
-import subprocess
-import sys
 import threading
 import time
 import weakref
@@ -17,6 +14,7 @@ from unittest import mock
 
 import pytest
 
+from tests.process.forked import run_forked
 from trio_gossip import Config, open_member, start_member
 from trio_gossip._util import real_clock
 
@@ -26,14 +24,16 @@ HERE = "127.0.0.1:0"
 SOON = 60
 QUICK = Config.lan(name="any", leave_linger=0)
 
-HEAD = """
+IMPORTS = """
 import asyncio, atexit, ctypes, os, signal, sys, threading, time
 from contextlib import suppress
 from functools import partial
 from tests.drivers import driver_of
 from trio_gossip import Config, open_member, start_member
 from trio_gossip._process import signals
+"""
 
+HEAD = """
 signal.alarm(50)
 name, seed = sys.argv[1:]
 config = Config.lan(name=name, leave_linger=0, drain_timeout=300)
@@ -271,14 +271,7 @@ def test_a_process_ends_as_expected_and_its_member_leaves(name):
     code, status, output = PROGRAMS[name]
     # The user's key has another place on Windows, which only `make windows` can test.
     with start_member("a", HERE, config=QUICK, plain=name == "without-posix") as a:
-        ended = subprocess.run(
-            [sys.executable, "-c", HEAD + code, name, str(a.local.address)],
-            env=os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)},
-            capture_output=True,
-            text=True,
-            timeout=SOON,
-            check=False,
-        )
+        ended = run_forked(IMPORTS, HEAD + code, name, str(a.local.address))
         assert (ended.returncode, ended.stdout.strip()) == (status, output), ended.stderr
         assert a.member(name).state == "left"
     if status != INT and name != "stopped-loop":

@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.compatibility.versions import importing_from, unpack
+from tests.process.forked import Forked
 from trio_gossip import open_member, start_member
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -18,11 +19,13 @@ pytestmark = [pytest.mark.sockets, pytest.mark.long]
 HERE = "127.0.0.1:0"
 SOON = 60
 
-HEAD = """
+IMPORTS = """
 import asyncio, os, signal, sys, threading, time
 import trio
 from trio_gossip import open_member, start_member
+"""
 
+HEAD = """
 signal.alarm(60)
 name, seed = sys.argv[1:]
 arguments = dict(name=name, bind="127.0.0.1:0", join=[seed])
@@ -88,11 +91,10 @@ def test_an_exiting_process_finishes_its_call_and_delivers_its_writes():
     """Each member is called as soon as it is discovered, before it has registered its handler."""
 
     def run(name):
-        command = [sys.executable, "-c", HEAD + PROGRAMS[name][0], name, str(a.local.address)]
-        environment = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}
-        with subprocess.Popen(command, env=environment) as process:
+        code = HEAD + PROGRAMS[name][0]
+        with Forked(IMPORTS, code, name, str(a.local.address)) as process:
             response = a.ask(a.wait_member(name), "work")
-        return response, process.returncode, len(a.shared.items(f"{name}/"))
+            return response, process.wait(), len(a.shared.items(f"{name}/"))
 
     with start_member("a", HERE) as member, ThreadPoolExecutor(4) as pool:
         a = member.within(SOON)

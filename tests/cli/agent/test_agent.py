@@ -270,11 +270,12 @@ async def test_a_full_standard_error_pipe_does_not_block_the_agent():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("disposition", [signal.SIG_DFL, signal.SIG_IGN], ids=["plain", "nohup"])
+@pytest.mark.parametrize("disposition", ["SIG_DFL", "SIG_IGN"], ids=["plain", "nohup"])
 async def test_sighup_causes_a_graceful_leave_except_under_nohup(disposition):
-    async with pair(preexec_fn=lambda: signal.signal(signal.SIGHUP, disposition)) as (ann, bob):
+    inherited = f"import signal; signal.signal(signal.SIGHUP, signal.{disposition})"
+    async with pair(prelude=inherited) as (ann, bob):
         bob.process.send_signal(signal.SIGHUP)
-        if disposition is signal.SIG_DFL:
+        if disposition == "SIG_DFL":
             await ann.member_event("member_left", "bob")
             assert await bob.end() == 0
         else:

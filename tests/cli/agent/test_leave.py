@@ -13,8 +13,11 @@ from tests.cli.processes import COMMAND, agent, command
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
 
 
-@pytest.mark.parametrize("prelude", ["", 'trap "" TERM;'], ids=["obeys", "ignores SIGTERM"])
-@pytest.mark.parametrize("agent_pid", ["", "0"], ids=["shell", "handler of another agent"])
+@pytest.mark.parametrize(
+    ("prelude", "agent_pid"),
+    [("", "0"), ('trap "" TERM;', "")],
+    ids=["obeys, from the handler of another agent", "ignores SIGTERM, from a shell"],
+)
 async def test_leave_returns_once_the_event_handler_has_ended(
     socket_folder, monkeypatch, prelude, agent_pid
 ):

@@ -1,7 +1,6 @@
 """What an agent tells systemd about its start and its stop."""
 
 import socket
-import sys
 
 import pytest
 import trio
@@ -60,16 +59,7 @@ async def test_an_agent_that_leaves_during_its_join_has_not_failed_to_start(syst
         assert await next_message(systemd) == b"STOPPING=1"
 
 
-IMPATIENT_AGENT = """
-import runpy
-from trio_gossip.cli.agent import agent
-
-agent.START_TIMEOUT = 0.0
-runpy.run_module("trio_gossip", run_name="__main__")
-"""
-
-
-async def test_a_long_join_does_not_hold_the_report_back(systemd, silent_seed, monkeypatch):
-    monkeypatch.setattr("tests.cli.processes.COMMAND", [sys.executable, "-c", IMPATIENT_AGENT])
-    async with agent("a", *ENDLESS_JOIN, "--join", silent_seed):
+async def test_a_long_join_does_not_hold_the_report_back(systemd, silent_seed):
+    impatient = "from trio_gossip.cli.agent import agent; agent.START_TIMEOUT = 0.0"
+    async with agent("a", *ENDLESS_JOIN, "--join", silent_seed, prelude=impatient):
         assert (await next_message(systemd)).startswith(READY)

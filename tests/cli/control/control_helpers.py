@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager, contextmanager
 from typing import Any
 
 import trio
+from trio.testing import MockClock
 
 from trio_gossip._control.locations import open_locations
 from trio_gossip._control.server import ControlServer
@@ -52,9 +53,11 @@ async def read_all(stream) -> list[list[Any]]:
 
 
 async def wait_until(predicate):
+    # A virtual clock would jump to the timeout while a thread or a socket is at work.
+    pause = 0 if isinstance(trio.lowlevel.current_clock(), MockClock) else 0.005
     with trio.fail_after(60):
         while not predicate():
-            await trio.lowlevel.checkpoint()
+            await trio.sleep(pause)
 
 
 @contextmanager
