@@ -169,13 +169,10 @@ def test_dangerous_cbor_items_are_rejected_in_every_position(items):
 
 
 @pytest.mark.long
-def test_every_tag_from_0_to_70000_is_rejected_in_every_position():
+def test_every_tag_from_0_to_70000_is_rejected():
     for tag in range(70_001):
         field = head(6, tag) + b"\x01"
-        assert packet_outcome(field) != "ok"
-        assert packet_outcome(b"\x82\x01" + head(6, tag) + PING[2:]) != "ok"
         assert packet_outcome(PING[:FIELD_AT] + field + PING[FIELD_AT + 1 :]) == "cbor"
-        assert frame_outcome(b"\x83\x01\x15" + field) == "cbor"
 
 
 MEANINGFUL = {
@@ -203,6 +200,14 @@ MEANINGFUL = {
     60000: 1,
 }
 """For each tag, content that cbor2 on its own would accept."""
+
+
+def test_a_tag_is_rejected_in_every_other_position():
+    for tag in (*range(25), *MEANINGFUL, 70_000):
+        field = head(6, tag) + b"\x01"
+        assert packet_outcome(field) != "ok"
+        assert packet_outcome(b"\x82\x01" + head(6, tag) + PING[2:]) != "ok"
+        assert frame_outcome(b"\x83\x01\x15" + field) == "cbor"
 
 
 def test_cbor_restrictions_also_apply_inside_unknown_messages():

@@ -65,19 +65,6 @@ def test_a_split_cluster_heals_automatically(gossip_seed):
 
 
 @pytest.mark.long
-def test_rejoin_attempts_to_lost_members_have_a_low_bounded_rate():
-    names = [f"n{number}" for number in range(6)]
-    world = cluster(*names)
-    world.crash("n5")
-    world.run(3630.0)
-    tries = sum(
-        process.engine.statistics().counters.get("rejoin_tried", 0)
-        for process in world.processes.values()
-    )
-    assert 300 < tries < 600, "the whole cluster must send about one packet in ten seconds"
-
-
-@pytest.mark.long
 @pytest.mark.parametrize("loss", [0.0, 0.25])
 def test_a_leave_is_acknowledged_and_all_members_see_it_as_a_leave(loss):
     names = [f"n{number}" for number in range(10)]

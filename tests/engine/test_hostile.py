@@ -6,7 +6,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from tests.engine.bench import CODEC, Bench, address_of
+from tests.engine.bench import CODEC, UNPROBED, Bench, address_of
 from tests.engine.detecting import suspicion_will_end
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.members import VERSIONS_DEFAULT
@@ -170,7 +170,7 @@ def test_mutated_packets_keep_the_invariants(seed, message):
     st.booleans(),
 )
 def test_a_stream_is_cleaned_up_after_arbitrary_frames_and_bytes(frames, dialled):
-    bench = Bench()
+    bench = Bench(**UNPROBED)
     bench.know("a")
     if dialled:
         bench.do("join", address_of("a"), token=1)

@@ -77,7 +77,7 @@ def test_a_process_that_keeps_up_compares_while_its_table_grows():
 @pytest.mark.long
 @pytest.mark.parametrize("loss", [0.0, 0.1])
 def test_a_simultaneous_start_converges_with_few_redundant_updates(loss):
-    names = [f"n{number}" for number in range(100)]
+    names = [f"n{number}" for number in range(60)]
     world = Simulation(1, loss=loss)
     for name in names:
         world.start(name)

@@ -132,7 +132,8 @@ def test_retries_slow_to_one_per_interval_across_the_cluster():
 
 
 @pytest.mark.long
-def test_each_lost_member_is_retried_less_often_when_many_are_lost():
+def test_each_lost_member_is_retried_less_often_when_many_are_lost(monkeypatch):
+    monkeypatch.setattr(rejoin, "SLOWDOWN_SCALE", 5)
     names = [f"n{number}" for number in range(3 * rejoin.SLOWDOWN_SCALE)]
     bench = lonely(*names, rejoin_interval=5.0)
     bench.wait(3600.0)

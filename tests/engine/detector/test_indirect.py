@@ -160,6 +160,7 @@ def test_the_history_of_finished_probes_is_bounded():
         sequences.append(sequence_of(ping_reqs_of(bench, ping.sequence)[0]))
         bench.receive("x", Ack(ping.sequence))
         bench.wait(0.1)
+        bench.clear()
     bench.receive("a", Nack(sequences[0]))
     assert bench.count("nack_unexpected") == 1
     bench.receive("a", Nack(sequences[1]))

@@ -1,7 +1,7 @@
 """False reports about unresponsive members have no more effect than one member is allowed."""
 
 import pytest
-from hypothesis import example, given, settings
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.engine.bench import CODEC, Bench, address_of, alive
@@ -337,21 +337,8 @@ def check(bench):
     assert policy._private_count == sum(each.private for each in parts.claims.suspicions.values())
 
 
-CUT_OFF_AFTER_A_STALL = [
-    ("refuse", "x", None),
-    ("receive", "a", Suspect(3, "c", "x", 2, 154, (("y", 1), ("b", 0), ("ghost", 2)))),
-    ("stall", 2.0, None),
-    ("receive", "a", ("ack", 0)),
-]
-"""Regression case: isolation was due to end, but rounding rescheduled its timer endlessly."""
-
-
-@pytest.mark.long
-@given(st.lists(steps, max_size=30), st.integers(0, 3))
-@example(CUT_OFF_AFTER_A_STALL, 0)
-@settings(max_examples=150, deadline=None)
-def test_every_suspicion_keeps_its_timer_and_ends_under_arbitrary_input(played, seed):
-    bench = Bench(seed=seed, reap_time=5.0, gossip_to_dead_time=1.0, **FAST)
+def play_until_alone(played, **changes):
+    bench = Bench(reap_time=5.0, gossip_to_dead_time=1.0, **FAST, **changes)
     bench.know("x", "y", "a", "b", "c")
     for step in played:
         play(bench, *step)
@@ -361,3 +348,23 @@ def test_every_suspicion_keeps_its_timer_and_ends_under_arbitrary_input(played, 
         assert bench.now < end, "silent members remain after five minutes"
         bench.wait(10.0)
         check(bench)
+
+
+@pytest.mark.long
+@given(st.lists(steps, max_size=30), st.integers(0, 3))
+@settings(max_examples=150, deadline=None)
+def test_every_suspicion_keeps_its_timer_and_ends_under_arbitrary_input(played, seed):
+    # A member without any response has the worst health score, which stretches all its timers.
+    play_until_alone(played, seed=seed, awareness_max=3, max_factor=2.0)
+
+
+@pytest.mark.long
+def test_every_suspicion_ends_in_a_member_that_is_cut_off_after_a_stall():
+    """When its isolation is due to end, rounding must not reschedule the timer endlessly."""
+    played = [
+        ("refuse", "x", None),
+        ("receive", "a", Suspect(3, "c", "x", 2, 154, (("y", 1), ("b", 0), ("ghost", 2)))),
+        ("stall", 2.0, None),
+        ("receive", "a", ("ack", 0)),
+    ]
+    play_until_alone(played, seed=0)

@@ -67,7 +67,7 @@ def test_lifelines_connect_to_the_two_ring_successors_in_turn():
 @pytest.mark.long
 def test_idle_lifelines_stay_open():
     bench = held(*OTHERS)
-    bench.wait(10_000.0)
+    bench.wait(1000.0)  # longer than every timer of a stream or a lifeline
     assert not [each for each in bench.outputs if isinstance(each, CloseExchange)]
     assert bench.engine.statistics().lifelines == 2
     assert bench.engine.statistics().exchanges == 0
