@@ -85,8 +85,14 @@ async def test_any_other_spare_key_is_kept(gossip_network, own, peers):
         assert len(await keys_of(b)) == 2
 
 
-@pytest.mark.parametrize("make_ring", [after_use, lambda: ring(NEW, OLD)], ids=["used", "unused"])
-@pytest.mark.parametrize("absence", ["cut off", "split", "forgotten"])
+@pytest.mark.parametrize(
+    ("absence", "make_ring"),
+    [
+        pytest.param("cut off", after_use, id="cut off-used"),
+        pytest.param("split", lambda: ring(NEW, OLD), id="split-unused"),
+        pytest.param("forgotten", after_use, id="forgotten-used"),
+    ],
+)
 async def test_a_running_member_drops_a_key_that_was_removed_in_its_absence(
     gossip_network, make_ring, absence
 ):

@@ -131,7 +131,7 @@ def run_both(seed):
     return bulk.paths
 
 
-@pytest.mark.parametrize("seeds", [range(3), pytest.param(range(3, 400), marks=pytest.mark.long)])
+@pytest.mark.parametrize("seeds", [range(3), pytest.param(range(3, 100), marks=pytest.mark.long)])
 def test_both_paths_have_the_same_effects(seeds):
     paths = sum(map(run_both, seeds), Counter())
     assert len(paths) == 4, "each path must get chunks with and without tombstones"

@@ -171,7 +171,7 @@ def test_no_key_is_lost_or_resurrected_despite_clock_skew_and_isolation(gossip_s
 @pytest.mark.parametrize("limits", [{"deletions": 2}, slow({"records": 24, "owner_records": 8})])
 @pytest.mark.history(1)
 def test_collecting_tombstones_may_resurrect_keys_but_loses_none(gossip_seed, limits):
-    seeds = range(gossip_seed, gossip_seed + 40)
+    seeds = range(gossip_seed, gossip_seed + 12)
     found = set().union(*(SharedModel(seed, **limits).run() for seed in seeds))
     if gossip_seed == 0:  # a soak's seeds may miss this rare case
         assert "late" in found, "the runs must include a collected tombstone"

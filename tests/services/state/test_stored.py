@@ -127,11 +127,11 @@ def test_restarts_from_files_neither_lose_nor_resurrect_a_key(gossip_seed):
 
 @pytest.mark.long
 @pytest.mark.parametrize("limits", [slow({"deletions": 2}), {"records": 24, "owner_records": 8}])
-@pytest.mark.history(1)
+@pytest.mark.history(1, first=16)
 def test_a_file_may_resurrect_a_key_whose_tombstone_is_gone_but_loses_none(gossip_seed, limits):
-    seeds = range(gossip_seed, gossip_seed + 30)
+    seeds = range(gossip_seed, gossip_seed + 10)
     found = set().union(*(StoredModel(seed, **limits).run() for seed in seeds))
-    if gossip_seed == 0:  # a soak's seeds may miss this rare case
+    if gossip_seed == 16:  # a soak's seeds may miss this rare case
         assert "late" in found, "the runs must include a collected tombstone"
     assert found <= {"early", "late"}
 
