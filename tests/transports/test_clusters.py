@@ -81,6 +81,8 @@ async def test_a_cluster_delivers_messages_and_detects_a_crash_and_a_restart(
     wrap, monkeypatch, autojump_clock
 ):
     monkeypatch.setattr(pool, "LIFE_SECONDS", 10.0)
+    # Either outlasts the profile's push/pull interval, and the first also a connection's grace.
+    calm_seconds = 60 if wrap in PACKETS_OVER_TLS else 20
     async with recorded_cluster() as made:
         inner = {}
 
@@ -92,7 +94,7 @@ async def test_a_cluster_delivers_messages_and_detects_a_crash_and_a_restart(
             await start(name)
         await made.agreed()
         await send_each_kind(made)
-        await trio.sleep(60)  # lets the connections age
+        await trio.sleep(calm_seconds)
         assert made.alarms == []
         if wrap in PACKETS_OVER_TLS:
             assert [each.statistics().sent for each in inner.values()] == [0, 0, 0]
@@ -102,7 +104,7 @@ async def test_a_cluster_delivers_messages_and_detects_a_crash_and_a_restart(
         await start("c")
         await made.agreed()
         made.alarms.clear()
-        await trio.sleep(60)
+        await trio.sleep(calm_seconds)
         assert made.alarms == []
         for cluster in made.clusters.values():
             for name in set("abc") - {cluster.local.name}:

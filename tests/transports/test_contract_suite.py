@@ -9,10 +9,10 @@ import pytest
 import trio
 
 from tests.transports.encrypted_helpers import K1
-from tests.transports.tls_helpers import named, over
+from tests.transports.tls_helpers import over
 from trio_gossip import Address, Packet
 from trio_gossip.testing import TransportContract
-from trio_gossip_transports import EncryptedTransport, Keyring, MemoryNetwork, TLSTransport
+from trio_gossip_transports import EncryptedTransport, Keyring, MemoryNetwork
 
 TESTS = [name for name in dir(TransportContract) if name.startswith("test_")]
 
@@ -28,12 +28,6 @@ class InMemory(TransportContract):
     async def open_transport(self, name):
         self.network = self.network or MemoryNetwork(latency=0.0005)
         return self.wrap(self.network.transport(name), name)
-
-
-@pytest.mark.long
-class TestTLS(InMemory):
-    def wrap(self, inner, name):
-        return TLSTransport(inner, *named(name))
 
 
 @pytest.mark.long

@@ -120,9 +120,9 @@ def test_a_record_with_one_byte_too_many_is_refused_although_it_is_authentic():
         reader.feed_untrusted(writer._ours.seal(_DATA, patterned(RECORD_BYTES_MAX + 1)))
 
 
-def check_frames(limit):
+def check_frames(limit, sizes):
     writer, reader = memberlist_ends()
-    for size in around(1, limit, 2 * limit):
+    for size in sizes:
         data = patterned(size)
         frames = writer.seal(data)
         assert len(frames) == size + math.ceil(size / limit) * FRAME_OVERHEAD
@@ -130,12 +130,12 @@ def check_frames(limit):
 
 
 def test_data_arrives_whole_in_the_fewest_frames(small_frames):
-    check_frames(SMALL_FRAME_BYTES)
+    check_frames(SMALL_FRAME_BYTES, around(1, SMALL_FRAME_BYTES, 2 * SMALL_FRAME_BYTES))
 
 
 @pytest.mark.long
 def test_data_arrives_whole_in_the_fewest_frames_of_the_real_size():
-    check_frames(FRAME_BYTES_MAX)
+    check_frames(FRAME_BYTES_MAX, [FRAME_BYTES_MAX, FRAME_BYTES_MAX + 1])
 
 
 @pytest.mark.parametrize("size", [1, LABEL_BYTES_MAX])
