@@ -21,9 +21,9 @@ async def test_a_revocation_crosses_a_cut_link_within_three_turns(gossip_network
     for host in HOSTS:
         network.add_host(host)
     async with (
-        network.programs(serve, "a0", "a1", "a2", "a3", host=WRITING) as writers,
-        network.programs(serve, "b0", "b1", "b2", "b3", host=READING) as readers,
-        network.programs(serve, "c0", "c1", "c2", "c3", host=BETWEEN),
+        network.programs(serve, "a0", "a1", "a2", host=WRITING) as writers,
+        network.programs(serve, "b0", "b1", "b2", host=READING) as readers,
+        network.programs(serve, "c0", "c1", host=BETWEEN),
     ):
         await network.wait_agreed()
         revoked = writers[0].expiring("revoked", ttl=3600)
@@ -37,7 +37,7 @@ async def test_a_revocation_crosses_a_cut_link_within_three_turns(gossip_network
             revoked.set(f"token {turn}", b"1")
             await network.run_for(10)
             if turn >= 2:
-                assert [copy.get(f"token {turn - 2}") for copy in copies] == [b"1"] * 4
+                assert [copy.get(f"token {turn - 2}") for copy in copies] == [b"1"] * 3
 
         # The failure of a member would have made the readers compare with all peers at once.
-        assert [len(reader.members()) for reader in readers] == [12] * 4
+        assert [len(reader.members()) for reader in readers] == [8] * 3

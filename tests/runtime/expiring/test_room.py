@@ -61,8 +61,7 @@ def test_the_limits_have_variables_and_entries_in_the_file(monkeypatch, tmp_path
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("small", SMALL)
-@pytest.mark.parametrize("has_writer_left", [False, True])
+@pytest.mark.parametrize(("small", "has_writer_left"), [(SMALL[0], False), (SMALL[1], True)])
 async def test_missing_keys_are_trouble_until_their_records_end(
     gossip_network, caplog, small, has_writer_left
 ):

@@ -1,8 +1,15 @@
-"""The fixtures of the tests that play a replica's peers."""
+"""The fixtures of the tests of replicas, most of them for those that play a replica's peers."""
 
 import pytest
 
+from tests import slow_lines
 from tests.runtime.replicas.scripted import Holder, Store
+
+
+@pytest.fixture
+def long_segments(monkeypatch):
+    """Have slow lines deliver four pieces a second, which makes a long transfer cheap."""
+    monkeypatch.setattr(slow_lines, "SEGMENT_SECONDS", 0.25)
 
 
 @pytest.fixture

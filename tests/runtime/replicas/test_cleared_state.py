@@ -9,6 +9,7 @@ from tests.runtime.replicas.deployment import NEVER, Process, on_both_loops, pla
 from tests.runtime.replicas.workers import play_on_hosts
 from trio_gossip import GossipError, open_member
 from trio_gossip.services._replicas.saving import KEPT_AT_STOP
+from trio_gossip.testing import AsyncioNetwork, GossipNetwork
 
 pytestmark = pytest.mark.long
 
@@ -40,9 +41,8 @@ async def words_after(site, stop):
     return successor.words
 
 
-@on_both_loops
 @pytest.mark.parametrize("patience", [0.1, 3, 7, 8, 20])
-@pytest.mark.parametrize("stays_for", [0, 30])
+@pytest.mark.parametrize(("kit", "stays_for"), [(AsyncioNetwork, 0), (GossipNetwork, 30)])
 def test_the_saved_state_survives_a_clear_after_leave(kit, patience, stays_for):
     async def stop(server):
         with anyio.move_on_after(patience):

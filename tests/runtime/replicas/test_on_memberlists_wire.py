@@ -58,6 +58,13 @@ class BareWords(Words):
         return super().snapshot() if self.words else b""
 
 
+async def until_all_have(words, *states, within):
+    deadline = trio.current_time() + within
+    while any(state.words != words for state in states):
+        assert trio.current_time() < deadline, [state.words for state in states]
+        await trio.sleep(1)
+
+
 def counters(member):
     return member.statistics().engine.counters
 
@@ -114,8 +121,8 @@ async def test_a_member_that_still_loads_ends_no_other_loading(gossip_network):
         assert second.replica.is_loaded
         assert third.replica.is_loaded
         assert b"old" in second.words & third.words
-        await trio.sleep(120)  # the unpublished word may need a periodic push/pull
-        assert second.words == third.words == {b"old", b"part"}
+        # The unpublished word may need a periodic push/pull.
+        await until_all_have({b"old", b"part"}, second, third, within=120)
 
 
 @pytest.mark.parametrize("function", ["snapshot", "merge"])
@@ -180,8 +187,7 @@ async def test_a_split_heals_with_the_writes_of_both_sides(gossip_network):
             await trio.sleep(120)
             assert [len(member.members()) for member in members] == [2] * 4
             assert [state.words for state in states] == [{b"left"}] * 2 + [{b"right" * 500}] * 2
-        await trio.sleep(180)
-        assert [state.words for state in states] == [{b"left", b"right" * 500}] * 4
+        await until_all_have({b"left", b"right" * 500}, *states, within=180)
 
 
 async def test_a_state_is_merged_again_only_if_either_side_has_changed(gossip_network, caplog):
@@ -196,11 +202,9 @@ async def test_a_state_is_merged_again_only_if_either_side_has_changed(gossip_ne
         assert second.merged == []
 
         first.words.add(b"unpublished")
-        await trio.sleep(60)
-        assert second.words == {b"old", b"unpublished"}
+        await until_all_have({b"old", b"unpublished"}, second, within=60)
         second.words.clear()
-        await trio.sleep(60)
-        assert second.words == {b"old", b"unpublished"}
+        await until_all_have({b"old", b"unpublished"}, second, within=60)
         assert not [record for record in caplog.records if record.levelname == "WARNING"]
 
 
@@ -213,8 +217,7 @@ async def test_a_push_pull_repairs_what_merge_has_rejected(gossip_network):
         await trio.sleep(60)
         assert {"replica_delta_failed", "replica_exchange_failed"} <= counters(b).keys()
         second.failing.clear()
-        await trio.sleep(60)
-        assert second.words == {b"new"}
+        await until_all_have({b"new"}, second, within=60)
 
 
 @pytest.mark.parametrize("trouble", ["raises", "hangs"])

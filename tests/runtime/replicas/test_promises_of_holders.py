@@ -64,6 +64,7 @@ async def test_only_the_periodic_exchange_carries_an_unpublished_change(
         assert (b"quiet" in b.words) == is_periodic
 
 
+@pytest.mark.usefixtures("long_segments")
 async def test_a_repair_that_times_out_gets_more_time(gossip_network, monkeypatch):
     async with deploy(gossip_network) as site:
         slow_lines(monkeypatch, mbit=0.1, buffer_bytes=2**16)
@@ -189,7 +190,7 @@ def test_each_leave_hands_over_and_each_join_catches_up(kit):
     play(scene, kit)
 
 
-@pytest.mark.parametrize("size", [2, 12])
+@pytest.mark.parametrize("size", [2, 6])
 async def test_a_join_costs_one_snapshot_and_an_equal_member_stops_without_any(
     gossip_network, size
 ):

@@ -290,6 +290,7 @@ def test_a_second_call_is_refused_and_leaves_the_first_replica_working(kit):
 
 
 @pytest.mark.parametrize(("mbit", "limit"), [(1, 60), (0.25, None)])
+@pytest.mark.usefixtures("long_segments")
 async def test_five_megabytes_cross_a_slow_link_once(gossip_network, monkeypatch, mbit, limit):
     async with deploy(gossip_network) as site:
         lines = slow_lines(monkeypatch, mbit=mbit)
@@ -305,6 +306,7 @@ async def test_five_megabytes_cross_a_slow_link_once(gossip_network, monkeypatch
         assert lines.bytes_sent < 1.1 * len(word)
 
 
+@pytest.mark.usefixtures("long_segments")
 async def test_a_transfer_outlasts_the_timeout_of_an_optional_replica(gossip_network, monkeypatch):
     async with deploy(gossip_network) as site:
         lines = slow_lines(monkeypatch, mbit=0.4)
@@ -318,6 +320,7 @@ async def test_a_transfer_outlasts_the_timeout_of_an_optional_replica(gossip_net
 
 @pytest.mark.parametrize("fault", ["crash", "pause", "cut", "terminate"])
 @pytest.mark.parametrize("lost", ["a", "b"])
+@pytest.mark.usefixtures("long_segments")
 async def test_another_holder_takes_over_a_broken_transfer(
     gossip_network, monkeypatch, fault, lost
 ):

@@ -153,6 +153,7 @@ async def test_the_call_raises_only_if_no_holder_can_make_a_snapshot(stage):
 
 @pytest.mark.long
 @pytest.mark.parametrize("stalls", [False, True])
+@pytest.mark.usefixtures("long_segments")
 async def test_loading_gives_up_a_stalled_holder_but_not_a_slow_one(stage, monkeypatch, stalls):
     slow_lines(monkeypatch, mbit=0.1)
     async with stage() as (real, first, second):

@@ -89,12 +89,12 @@ async def test_each_part_of_a_split_query_counts(gossip_network, sent):
         for worker in workers:
             worker.answers("echo")(echo)
         async with trio.open_nursery() as nursery:
-            for number in range(200):
+            for number in range(100):  # fewer than a burst, which only their parts exceed
                 payload = b"%780d" % number  # it leaves room for only one of the names
                 for name in names:
                     nursery.start_soon(a.ask, name, "echo", payload)
                 await trio.sleep(0.001)
-    assert len(sent) == 400
+    assert len(sent) == 200
     assert excess(at for at, _ in sent) <= 1  # the parts of one query leave together
 
 

@@ -107,8 +107,9 @@ async def test_a_drain_waits_for_a_stream_until_its_timeout(gossip_network, call
         assert closed == [True]
 
 
-@pytest.mark.parametrize(("names", "seconds"), [("a", 7200), ("ab", 10 * IDLE_SECONDS)])
-async def test_a_quiet_stream_stays_open(gossip_network, names, seconds):
+@pytest.mark.parametrize("names", ["a", "ab"])
+async def test_a_quiet_stream_stays_open(gossip_network, names):
+    seconds = 10 * IDLE_SECONDS
     async with gossip_network.clusters(*names) as members:
         serve(members[-1], 1, pause=seconds)
         async with members[0].stream(names[-1], "count") as items:

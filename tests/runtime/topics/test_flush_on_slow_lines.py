@@ -47,6 +47,12 @@ def pair(gossip_network, monkeypatch):
     return open_pair
 
 
+@pytest.fixture
+def long_segments(monkeypatch):
+    """Have slow lines deliver four pieces a second, which makes a long transfer cheap."""
+    monkeypatch.setattr("tests.slow_lines.SEGMENT_SECONDS", 0.25)
+
+
 def publish(cluster, count=300, size=1000):
     for _ in range(count):
         cluster.publish("t", bytes(size))
@@ -58,6 +64,7 @@ def drop_confirmations(cluster):
 
 @pytest.mark.parametrize("has_keys", [False, True])
 @pytest.mark.parametrize(("count", "size"), [(300, 1000), (1, 2**20)])
+@pytest.mark.usefixtures("long_segments")
 async def test_a_flush_waits_on_a_thin_line(pair, has_keys, count, size):
     keyring = Keyring([bytes(range(32))]) if has_keys else None
     async with pair(mbit=0.2, keyring=keyring) as (a, b, _):
@@ -95,6 +102,7 @@ async def test_a_flush_follows_a_round_trip_that_grows(pair, gossip_network):
 
 
 @pytest.mark.parametrize("method", ["flush_topics", "leave"])
+@pytest.mark.usefixtures("long_segments")
 async def test_a_backlog_that_has_outlasted_the_log_is_waited_for(pair, method):
     async with pair(mbit=0.1, buffer_bytes=2**15, drain_timeout=30) as (a, b, _):
         publish(a, 1, 2**20)
