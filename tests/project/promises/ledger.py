@@ -3,6 +3,7 @@
 import math
 import random
 from dataclasses import dataclass, replace
+from functools import cached_property
 
 import pytest
 import trio
@@ -22,6 +23,10 @@ class Keys:
 
     recipe: Recipe
 
+    @cached_property
+    def functions(self):
+        return self.recipe.define(UnavailableError=UnavailableError)
+
     def without_confirm(self):
         return replace(self, recipe=self.recipe.without("    await cluster.confirm()\n"))
 
@@ -30,20 +35,17 @@ class Tokens(Keys):
     """Revoked tokens, which are expiring keys."""
 
     async def write(self, cluster, key):
-        await self._define().revoke(cluster, key)
+        await self.functions.revoke(cluster, key)
 
     def has(self, cluster, key):
-        return self._define().is_revoked(cluster, key)
-
-    def _define(self):
-        return self.recipe.define(UnavailableError=UnavailableError)
+        return self.functions.is_revoked(cluster, key)
 
 
 class Flags(Keys):
     """Feature flags, which are shared keys."""
 
     async def write(self, cluster, key):
-        await self.recipe.define().set_flag(cluster, key, True)
+        await self.functions.set_flag(cluster, key, True)
 
     def has(self, cluster, key):
         if cluster.config.quorum and not cluster.is_ready:

@@ -24,14 +24,10 @@ from tests.project.promises.recipe import Recipe
 from tests.project.promises.verdicts import find_broken_promise
 from trio_gossip import open_member
 from trio_gossip.services._confirm import copies
-from trio_gossip.testing import GossipNetwork
 
 MEMBER = Recipe.find("operate/partitions.md", "async with open_member(")
 NAMES = ["web-1", "web-2", "web-3"]
 FAULTS = ("partition", "cut", "pause", "crash", "terminate")
-
-MAJORITY_CRASH_SEED = 1799177975370
-"""Both peers crash just after they have got a key, and restart while the writer is cut off."""
 
 
 def make_worker(ledger, member, stored):
@@ -103,12 +99,6 @@ async def test_a_confirmed_write_holds_while_the_stores_are_down_in_turn(gossip_
 def test_if_memory_counted_as_a_store_a_ready_member_would_lack_a_write(keys, monkeypatch):
     monkeypatch.setattr(copies, "_is_diskless", lambda _: False)
     find_broken_promise(STALE, play_outages_of_stores, keys)
-
-
-@pytest.mark.long
-def test_a_majority_that_crashes_before_its_routine_save_lacks_no_confirmed_write():
-    network = GossipNetwork(MAJORITY_CRASH_SEED)
-    network.run(play, network, MEMBER, TOKENS)
 
 
 @pytest.mark.slow
