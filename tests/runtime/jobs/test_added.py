@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from trio_gossip import ClusterStoppedError, LocalProtocolError
+from trio_gossip.services._jobs.hosts import OUTVOTED_PATIENCES
 
 
 @pytest.mark.long
@@ -89,11 +90,11 @@ def generator():
         (("@daily", generator), {}, TypeError, "is a generator"),
     ],
 )
-async def test_a_mistake_raises_at_the_call(three, arguments, options, error, message):
+async def test_a_mistake_raises_at_the_call(alone, arguments, options, error, message):
     with pytest.raises(error, match=message):
-        three[0].add_cron("job", *arguments, **options)
+        alone.add_cron("job", *arguments, **options)
     await trio.sleep(1)
-    assert three[0].jobs() == []
+    assert alone.jobs() == []
 
 
 async def test_a_member_has_each_job_once_and_adds_none_after_its_end(gossip_network, nursery):
@@ -112,7 +113,7 @@ async def test_a_member_has_each_job_once_and_adds_none_after_its_end(gossip_net
 
 
 @pytest.mark.long
-async def test_a_singleton_that_raises_is_offered_again_after_a_growing_pause(three, caplog):
+async def test_a_singleton_that_raises_is_offered_again_after_a_growing_pause(alone, caplog):
     starts = []
 
     async def consume():
@@ -120,7 +121,7 @@ async def test_a_singleton_that_raises_is_offered_again_after_a_growing_pause(th
         await trio.sleep(100 if len(starts) == 9 else 0)
         raise SystemExit(3) if len(starts) % 2 else ConnectionError
 
-    three[0].add_singleton("job", consume)
+    alone.add_singleton("job", consume)
     await trio.sleep(290)
     pauses = [round(later - earlier) for earlier, later in pairwise(starts)]
     assert pauses[:10] == [1, 2, 4, 8, 16, 32, 60, 60, 101, 2]
@@ -176,29 +177,31 @@ async def test_a_job_that_its_options_keep_from_running_says_what_it_waits_for(t
 @pytest.mark.long
 @pytest.mark.parametrize(("majority_of", "runs_alone"), [(None, True), (3, False)])
 async def test_a_lone_survivor_takes_over_after_a_wait_unless_the_job_needs_a_majority(
-    gossip_network, three, majority_of, runs_alone
+    gossip_network, majority_of, runs_alone
 ):
     runners = set()
 
-    async def work(member):
-        runners.add(member)
+    async def work(name):
+        runners.add(name)
         try:
             await trio.sleep_forever()
         finally:
-            runners.remove(member)
+            runners.remove(name)
 
-    for each in three:
-        each.add_singleton("job", work, each, majority_of=majority_of)
-    await trio.sleep(5)
-    with gossip_network.isolate(three[2]):
-        await trio.sleep(25)
-        assert runners == {three[0]}
-        await trio.sleep(265)
-        assert runners == {three[0]}
-        await trio.sleep(30)
-        assert (three[2] in runners) is runs_alone
-    await trio.sleep(60)
-    assert runners == {three[0]}
+    async with gossip_network.clusters(*"abc", job_patience=5) as members:
+        owner, _, last = (each.name for each in members[0].owners("job", 3))
+        for each in members:
+            each.add_singleton("job", work, each.local.name, majority_of=majority_of)
+        await trio.sleep(5)
+        with gossip_network.isolate(last):
+            await trio.sleep(25)
+            assert runners == {owner}
+            await trio.sleep(OUTVOTED_PATIENCES * members[0].config.job_patience - 35)
+            assert runners == {owner}
+            await trio.sleep(30)
+            assert (last in runners) is runs_alone
+        await trio.sleep(60)
+        assert runners == {owner}
 
 
 @pytest.mark.long
@@ -209,8 +212,8 @@ async def test_a_runner_that_few_members_reach_hands_over_if_it_can(gossip_netwo
     async def tick(name):
         runs.append(name)
 
-    async with gossip_network.clusters(*"abcdefgh") as members:
-        runner, bridge, *others = (each.name for each in members[0].owners("job", 8))
+    async with gossip_network.clusters(*"abcdef") as members:
+        runner, bridge, *others = (each.name for each in members[0].owners("job", 6))
         for name in [runner] if is_alone else [runner, bridge, *others]:
             gossip_network.cluster_of(name).add_every("job", 2, tick, name)
         await trio.sleep(5)

@@ -135,7 +135,6 @@ async def test_a_wrong_key_is_refused(three):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("caller", [0, 2])
 @pytest.mark.parametrize(
     ("old", "new", "hint"),
     [
@@ -149,9 +148,7 @@ async def test_a_wrong_key_is_refused(three):
         ("a", [], ""),
     ],
 )
-async def test_triggering_an_old_job_names_the_tags_that_its_key_has_now(
-    three, caller, old, new, hint
-):
+async def test_triggering_an_old_job_names_the_tags_that_its_key_has_now(three, old, new, hint):
     three[0].update_tags({"a": "1", "b": "1"})
     three[0].add_every("unrelated", 60, trio.sleep, 0, tag="b")
     removed = Report(three[0], tag=old)
@@ -160,11 +157,11 @@ async def test_triggering_an_old_job_names_the_tags_that_its_key_has_now(
     reports = [Report(three[0], tag=tag) for tag in new]
     await trio.sleep(6)
 
-    with pytest.raises(LocalProtocolError, match=f"^no member offers the job 'job'{hint}$"):
-        await three[caller].trigger_job("job", tag=old)
-    # An old job need not have left a record.
-    with pytest.raises(LocalProtocolError, match=f"^there is no job 'job' with the tag c{hint}$"):
-        await three[caller].trigger_job("job", tag="c")
+    unknown = "there is no job 'job' with the tag c"  # an old job need not have left a record
+    for caller in (three[0], three[2]):
+        for tag, text in ((old, "no member offers the job 'job'"), ("c", unknown)):
+            with pytest.raises(LocalProtocolError, match=f"^{text}{hint}$"):
+                await caller.trigger_job("job", tag=tag)
     assert not any(report.runs for report in reports)
 
 

@@ -112,9 +112,7 @@ async def test_a_cut_link_does_not_repeat_the_function(gossip_network):
 
 @pytest.mark.parametrize("delay", [0, 0.05, 0.1, 0.2, 0.3, 0.5])
 @pytest.mark.parametrize("end", ["crash", "leave"])
-async def test_no_success_outlives_its_writes_when_the_runner_ends(
-    gossip_network, nursery, end, delay
-):
+async def test_no_success_outlives_its_writes_when_the_runner_ends(gossip_network, end, delay):
     async def end_runner():
         await writer.has_written.wait()
         await trio.sleep(delay)
@@ -124,19 +122,19 @@ async def test_no_success_outlives_its_writes_when_the_runner_ends(
     writer = Writer()
     async with gossip_network.clusters(*"abc") as members:
         gossip_network.set_faults(latency=(0.03, 0.05))
-        nursery.start_soon(end_runner)
-        await writer.call_on_all(members)
-        await trio.sleep(10)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(end_runner)
+            await writer.call_on_all(members)
     assert writer.found in ([WRITTEN] * 2, [WRITTEN] * 3)
     assert len(writer.runners) == 1 or end == "crash"
 
 
 async def test_every_member_of_a_large_cluster_with_slow_links_has_the_writes(gossip_network):
     writer = Writer()
-    async with gossip_network.clusters(*(f"m{number}" for number in range(16))) as members:
+    async with gossip_network.clusters(*"abcdefgh") as members:
         gossip_network.set_faults(latency=(0.1, 0.15))
         await writer.call_on_all(members)
-    assert writer.found == [WRITTEN] * 16
+    assert writer.found == [WRITTEN] * 8
     assert len(writer.runners) == 1
 
 

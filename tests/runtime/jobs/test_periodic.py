@@ -180,16 +180,16 @@ async def test_a_wrong_clock_skips_or_adds_at_most_two_runs(
 
 @pytest.mark.long
 @pytest.mark.parametrize("seconds", [0, -1, 1e-9, math.inf, math.nan, 10**400])
-async def test_a_period_out_of_range_raises(three, seconds):
+async def test_a_period_out_of_range_raises(alone, seconds):
     with pytest.raises(LocalProtocolError, match="must be from"):
-        await three[0].run_every("job", seconds, trio.sleep, 0)
+        await alone.run_every("job", seconds, trio.sleep, 0)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seconds", ["10", None, True])
-async def test_a_non_numeric_period_raises_type_error(three, seconds):
+async def test_a_non_numeric_period_raises_type_error(alone, seconds):
     with pytest.raises(TypeError, match="must be a number"):
-        await three[0].run_every("job", seconds, trio.sleep, 0)
+        await alone.run_every("job", seconds, trio.sleep, 0)
 
 
 @pytest.mark.long

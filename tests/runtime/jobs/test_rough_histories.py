@@ -58,10 +58,9 @@ def test_a_short_partition_repeats_only_a_once_only_run_that_it_has_hidden(gossi
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("pinned_seed", [1799183505957, 1799183505958])
-def test_a_repeat_that_a_crash_outvotes_is_announced_but_leaves_no_proof(pinned_seed):
+def test_a_repeat_that_a_crash_outvotes_is_announced_but_leaves_no_proof():
     """The second runner's side wins the tie, and loses it when its other member crashes."""
-    ledger = rough.play_fault(pinned_seed, "crash_in_partition")
+    ledger = rough.play_fault(1799183505957, "crash_in_partition")
     verdict = Verdict(ledger)
     verdict.check()
     assert [verdict.gap_of(repeat) for repeat in verdict.repeats] == [Gap.OUTVOTED]

@@ -11,7 +11,7 @@ from tests.runtime.jobs.probes import Probe
 from trio_gossip import LocalProtocolError, MemberState
 from trio_gossip._api.job_records import job_records
 from trio_gossip._runtime.jobs.waiting import HOSTS_NAMED_MAX, MEMBERS_NAMED_MAX, describe_wait
-from trio_gossip.services._jobs.hosts import Side, Wait
+from trio_gossip.services._jobs.hosts import OUTVOTED_PATIENCES, Side, Wait
 
 KIND = "waiting for hosts"
 BEGUN = "this member does not run 'job', because silent hosts"
@@ -20,8 +20,8 @@ EXPIRED = "jobs resume although"
 
 
 @asynccontextmanager
-async def with_a_singleton(network, names, *, offered_by=None, **options):
-    async with network.clusters(*names) as members:
+async def with_a_singleton(network, names, *, offered_by=None, settings=None, **options):
+    async with network.clusters(*names, **(settings or {})) as members:
         for name in offered_by or names:
             network.cluster_of(name).add_singleton("job", Probe(), **options)
         await network.run_for(15)
@@ -97,9 +97,9 @@ async def test_a_short_outage_is_not_reported_as_a_wait(gossip_network, caplog):
 
 @pytest.mark.long
 async def test_a_wait_that_reaches_its_limit_warns_of_two_runners(gossip_network, caplog):
-    async with with_a_singleton(gossip_network, "abc") as (a, _, _):
+    async with with_a_singleton(gossip_network, "abc", settings={"job_patience": 4}) as (a, _, _):
         gossip_network.isolate("a")
-        await gossip_network.run_for(330)
+        await gossip_network.run_for(OUTVOTED_PATIENCES * a.config.job_patience + 30)
         assert runners(a) == ["a"]
         assert not is_troubled(a)
         assert [count(caplog, line) for line in (BEGUN, ENDED, EXPIRED)] == [1, 0, 1]
@@ -148,6 +148,8 @@ async def test_a_small_side_can_forget_members_that_it_has_not_suspected_yet(gos
     names = [f"m{number:02}" for number in range(20)]
     async with with_a_singleton(gossip_network, names) as (first, second, third, *_):
         gossip_network.partition(names[:3], names[3:])
+        for name in names[3:]:  # nothing that they do can be seen any more
+            gossip_network.pause(name)
         await until_troubled(gossip_network, first)
         await gossip_network.run_for(2)
         assert sum(member.state is MemberState.ALIVE for member in first.members()) > 3

@@ -5,15 +5,18 @@ import trio
 
 pytestmark = pytest.mark.long
 
+PERIOD = 50
+"""Seconds that suffice for a run, and then for a paused member to be declared failed."""
+
 
 class Runs:
-    """A job with a period of 100 seconds that notes the members that begin and finish its runs."""
+    """A periodic job that notes the members that begin and finish its runs."""
 
-    def __init__(self, members, **options):
+    def __init__(self, members, period=PERIOD, **options):
         self.seconds = 20
         self.begun, self.finished = [], []
         for member in members:
-            member.add_every("report", 100, self._work, member.local.name, **options)
+            member.add_every("report", period, self._work, member.local.name, **options)
 
     async def _work(self, name):
         self.begun.append(name)
@@ -29,7 +32,7 @@ async def until(condition):
 
 
 @pytest.mark.parametrize("options", [{}, {"again": True}, {"sticky": True}], ids=str)
-@pytest.mark.parametrize("wakes_after", [0, 105], ids=["in that period", "in the next"])
+@pytest.mark.parametrize("wakes_after", [0, PERIOD + 5], ids=["in that period", "in the next"])
 async def test_an_idle_runner_lets_its_successor_finish(
     gossip_network, caplog, options, wakes_after
 ):
@@ -61,7 +64,7 @@ async def test_a_working_runner_gives_way_to_its_successors_run(gossip_network, 
 
 async def test_a_working_runner_finishes_if_its_successor_is_idle(gossip_network):
     async with gossip_network.clusters(*"abc") as members:
-        runs = Runs(members, sticky=True)
+        runs = Runs(members, 2 * PERIOD, sticky=True)
         await until(lambda: runs.begun)
         with gossip_network.pause(runs.begun[0]):
             await trio.sleep(40)
