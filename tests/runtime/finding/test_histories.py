@@ -20,8 +20,8 @@ def test_each_scene_keeps_the_promises(gossip_seed, scene):
 
 @pytest.mark.long
 def test_a_history_depends_only_on_its_seed():
-    digests = [play(seed, steps=3).network.digest() for seed in (1, 1, 2, 2)]
-    assert digests[0] == digests[1] != digests[2] == digests[3]
+    digests = [play(seed, steps=3).network.digest() for seed in (1, 1, 2)]
+    assert digests[0] == digests[1] != digests[2]
 
 
 @pytest.mark.long

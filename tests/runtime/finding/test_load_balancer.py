@@ -12,6 +12,14 @@ from trio_gossip.testing import GossipNetwork
 from trio_gossip.testing.kit.wire import Wire
 
 
+@pytest.fixture
+def quiet_after(monkeypatch):
+    """Give the members a quarter of their further searches, and return how long these last."""
+    budget = "trio_gossip.services._finding.finding.FURTHER_SEARCHES"
+    monkeypatch.setattr(budget, FURTHER_SEARCHES // 4)
+    return QUIET_AFTER / 4
+
+
 @pytest.mark.parametrize("choice", ["random", "round-robin"])
 @pytest.mark.history(16, quick=0)
 async def test_pods_that_boot_together_form_one_cluster_with_one_runner(gossip_network, choice):
@@ -28,11 +36,11 @@ def test_groups_that_have_met_apart_behind_a_service_merge(choice, pinned_seed):
 
 @pytest.mark.long
 @pytest.mark.parametrize("green_key", [KEY, WRONG_KEY], ids=["same key", "other key"])
-async def test_a_switched_service_does_not_merge_two_running_clusters(site, green_key):
+async def test_a_switched_service_does_not_merge_two_running_clusters(site, quiet_after, green_key):
     green_hosts = ["10.9.2.1", "10.9.2.2"]
     blue = await Service(site).start_pods(["10.9.1.1", "10.9.1.2"])
     green = await Service(site, "10.96.0.3").start_pods(green_hosts, key=green_key)
-    await trio.sleep(QUIET_AFTER)
+    await trio.sleep(quiet_after)
     site.warnings.clear()
 
     site.network.virtual_address(SERVICE, *green_hosts)
@@ -103,10 +111,12 @@ async def test_seeds_that_are_the_addresses_of_members_get_no_further_search(sit
 
 @pytest.mark.long
 @pytest.mark.parametrize(("green_name", "is_merged"), [("shop", True), ("shop-green", False)])
-async def test_only_different_names_keep_blue_and_green_apart_for_good(site, green_name, is_merged):
+async def test_only_different_names_keep_blue_and_green_apart_for_good(
+    site, quiet_after, green_name, is_merged
+):
     blue = await Service(site).start_pods(["10.9.1.1", "10.9.1.2", "10.9.1.3"])
     green = await Service(site, "10.96.0.3").start_pods(["10.9.2.1"], cluster=green_name)
-    await trio.sleep(QUIET_AFTER)
+    await trio.sleep(quiet_after)
 
     site.network.virtual_address(SERVICE, "10.9.2.1")
     await site.stop(blue[:2])

@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from tests.runtime.finding.site import HOSTS, until
-from trio_gossip._model.seeds import member_ports
+from trio_gossip._model.seeds import NEAR_PORTS, member_ports
 
 ONE, TWO, _ = HOSTS
 PORTS = member_ports()
@@ -117,7 +117,7 @@ async def test_a_worker_without_seeds_waits_for_its_paused_neighbour(site):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("count", [8, 32])
+@pytest.mark.parametrize("count", [8, NEAR_PORTS + 3])
 async def test_the_survivor_of_many_crashes_is_found_a_second_later(site, count):
     workers = await site.start(ONE, count, join=[])
     await trio.sleep(10)

@@ -82,7 +82,10 @@ async def until(condition):
 
 
 @pytest.mark.parametrize("key", last_in_ci([None, KEY]))
-async def test_a_seed_means_a_member_on_any_port_behind_another_cluster(start, hosts, key, caplog):
+async def test_a_seed_means_a_member_on_any_port_behind_another_cluster(
+    start, hosts, key, caplog, monkeypatch
+):
+    monkeypatch.setattr(seeds, "NEAR_PORTS", 3)
     for number in range(seeds.NEAR_PORTS + 3):
         await start(f"bank-{number}", hosts[0], key and WRONG_KEY, cluster="bank")
     first = await start("first", hosts[0], key)

@@ -69,17 +69,17 @@ def measure(listed, *, later=(), awaits_ready=True, scene="alone"):
     return seconds
 
 
-@pytest.mark.parametrize("call", ["flush_topics", "join", "exit"])
 @pytest.mark.parametrize("scene", ["alone", "silent seeds", "second worker"])
-def test_a_stale_name_delays_no_call(call, scene):
+def test_a_stale_name_delays_no_call(scene):
     usual = measure(GONE[:1], awaits_ready=False, scene=scene)
-    assert measure(GONE, awaits_ready=False, scene=scene)[call] <= usual[call] + 0.1
+    stale = measure(GONE, awaits_ready=False, scene=scene)
+    for call in ("flush_topics", "join", "exit"):
+        assert stale[call] <= usual[call] + 0.1, call
 
 
-@pytest.mark.parametrize("call", ["ask_any", "ask_owner"])
 @pytest.mark.parametrize("names", [["first"], ["first", "second"]])
 @pytest.mark.parametrize("are_seeds_silent", [False, True])
-def test_founders_serve_calls_while_they_wait(call, names, are_seeds_silent):
+def test_founders_serve_calls_while_they_wait(names, are_seeds_silent):
     net = GossipNetwork(1)
 
     async def program(_name):
@@ -103,10 +103,8 @@ def test_founders_serve_calls_while_they_wait(call, names, are_seeds_silent):
         async with net.programs(program, *names, host=OWN) as workers:
             await trio.sleep(15)
             for worker in workers:
-                if call == "ask_any":
-                    await worker.ask_any(None, "greet", b"", timeout=0.1)
-                else:
-                    await worker.ask_owner("key", "greet", b"", timeout=0.1)
+                await worker.ask_any(None, "greet", b"", timeout=0.1)
+                await worker.ask_owner("key", "greet", b"", timeout=0.1)
                 assert not worker.is_ready
 
     net.run(main)

@@ -14,6 +14,14 @@ ONE, TWO, THREE = HOSTS
 pytestmark = pytest.mark.long
 
 
+@pytest.fixture
+def vacant_seconds(monkeypatch):
+    """Shorten the time after which a seed is vacant, and return it."""
+    seconds = 10
+    monkeypatch.setattr("trio_gossip.services._finding.silence.VACANT_SECONDS", seconds)
+    return seconds
+
+
 def vacant(worker):
     """Return the seeds at which the worker has found no member."""
     return worker.member._joiner.finder.finding.silence.vacant()
@@ -24,11 +32,13 @@ def vacant(worker):
     first_in_ci(2, [HOSTS, [f"{each}:7946" for each in HOSTS], ["web"]]),
     ids=["hosts", "hosts with ports", "one name for all hosts"],
 )
-async def test_a_seed_behind_a_firewall_is_logged_once_although_another_host_is_known(site, join):
+async def test_a_seed_behind_a_firewall_is_logged_once_although_another_host_is_known(
+    site, join, vacant_seconds
+):
     site.network.set_name("web", *HOSTS)
     with site.network.isolate(THREE):
         one, _, _ = (site.launch(host, join=join)[0] for host in HOSTS)
-        await trio.sleep(170)
+        await trio.sleep(2 * (vacant_seconds + 25))  # each report would follow a last dial
         (text,), (seed,) = site.warnings[one.name], vacant(one)
         assert seed in text
         assert THREE in seed
@@ -39,13 +49,15 @@ async def test_a_seed_behind_a_firewall_is_logged_once_although_another_host_is_
 
 
 @pytest.mark.parametrize("port", ["", ":7946"], ids=["without a port", "with a port"])
-async def test_a_seed_whose_member_advertises_another_address_is_not_vacant(site, port):
+async def test_a_seed_whose_member_advertises_another_address_is_not_vacant(
+    site, port, vacant_seconds
+):
     """The seed is a virtual address that forwards to TWO, as that of a Kubernetes Service does."""
     site.network.add_host("10.96.0.1")
     await site.start(TWO)
     (worker,) = await site.start(ONE, join=[TWO, "10.96.0.1" + port])
     site.network.virtual_address("10.96.0.1", TWO)
-    await trio.sleep(90)
+    await trio.sleep(vacant_seconds + 30)
     assert (vacant(worker), site.warnings) == ([], {})
 
 
