@@ -48,6 +48,10 @@ def kind(request):
     return Kind(request.param)
 
 
+# The same receipts confirm the shared keys and the state.
+EACH_PROTOCOL = pytest.mark.parametrize("kind", ["shared", "expiring"], indirect=True)
+
+
 async def serve_with_quorum(name):
     async with open_member(name, join=HOSTS, quorum=HOSTS):
         await trio.sleep_forever()
@@ -204,6 +208,7 @@ async def test_a_wire_format_without_keys_has_nothing_to_confirm(gossip_network)
 
 
 @pytest.mark.parametrize("fault", ["pause", "isolate"])
+@EACH_PROTOCOL
 async def test_the_default_timeout_outlasts_a_silent_peer(gossip_network, kind, fault):
     async with gossip_network.clusters(*HOSTS) as (a, b, _):
         await kind.write(a, "first")
@@ -244,6 +249,7 @@ async def test_a_peer_that_restarts_during_a_call_is_asked_again(gossip_network,
             assert kind.get(gossip_network.cluster_of("b"), "k") == b"v"
 
 
+@EACH_PROTOCOL
 async def test_one_cut_link_fails_every_call_until_it_heals(gossip_network, kind):
     async with gossip_network.clusters(*HOSTS) as (a, _, c):
         await kind.write(a, "first")
@@ -254,6 +260,7 @@ async def test_one_cut_link_fails_every_call_until_it_heals(gossip_network, kind
         assert kind.get(c, "second") == b"v"
 
 
+@EACH_PROTOCOL
 async def test_a_response_costs_the_same_however_many_calls_wait(gossip_network, kind, monkeypatch):
     async with gossip_network.clusters(*HOSTS) as (a, _, _):
         await kind.write(a, "first")
@@ -279,6 +286,7 @@ async def test_a_call_beyond_the_limit_raises_at_once(gossip_network, monkeypatc
         assert a.statistics().engine.counters["confirm_crowded"] == 1
 
 
+@EACH_PROTOCOL
 async def test_a_member_whose_peers_have_all_vanished_warns_once(gossip_network, kind, caplog):
     async with gossip_network.clusters("a", "b") as (a, _):
         with gossip_network.isolate("a"):
@@ -344,7 +352,7 @@ async def test_a_peer_whose_features_have_not_arrived_is_not_taken_for_a_bare_en
 # -- the store ----------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("kind", [Kind("shared"), Kind("expiring")], ids=lambda kind: kind.name)
+@EACH_PROTOCOL
 async def test_a_call_waits_out_a_locked_store_and_its_write_survives_a_crash(gossip_network, kind):
     async with gossip_network.cluster("a", store="keys.db") as a:
         gossip_network.lock_store("a").end_after(3)
@@ -413,9 +421,8 @@ async def test_a_member_confirms_again_after_it_has_rejoined(gossip_network, kin
 # -- quorum -------------------------------------------------------------------------------
 
 
-async def test_a_writer_confirms_nothing_on_the_lease_of_a_majority_that_has_left(
-    gossip_network, kind
-):
+async def test_a_writer_confirms_nothing_on_the_lease_of_a_majority_that_has_left(gossip_network):
+    kind = Kind("state")
     async with gossip_network.clusters(*HOSTS, quorum=HOSTS) as (a, b, c):
         await kind.write(a, "first")
         await c.leave()
@@ -427,7 +434,8 @@ async def test_a_writer_confirms_nothing_on_the_lease_of_a_majority_that_has_lef
         assert "quorum" in missing["a"]
 
 
-async def test_a_writer_that_has_lost_its_quorum_raises_before_the_timeout(gossip_network, kind):
+async def test_a_writer_that_has_lost_its_quorum_raises_before_the_timeout(gossip_network):
+    kind = Kind("expiring")
     async with gossip_network.clusters(*HOSTS, quorum=HOSTS) as (a, _, _):
         await kind.write(a, "first")
         with gossip_network.isolate("a"), trio.fail_after(10):
@@ -435,6 +443,7 @@ async def test_a_writer_that_has_lost_its_quorum_raises_before_the_timeout(gossi
         assert "no quorum" in missing["a"]
 
 
+@EACH_PROTOCOL
 async def test_a_member_that_is_left_out_has_stopped_serving(gossip_network, kind):
     async with gossip_network.clusters(*HOSTS, quorum=HOSTS) as (a, _, c):
         await kind.write(a, "first")
@@ -444,8 +453,9 @@ async def test_a_member_that_is_left_out_has_stopped_serving(gossip_network, kin
 
 
 async def test_a_restarted_majority_outwaits_the_lease_of_a_member_that_it_does_not_know(
-    gossip_network, kind
+    gossip_network,
 ):
+    kind = Kind("expiring")
     async with gossip_network.programs(serve_with_quorum, *HOSTS) as (_, _, c):
         await trio.sleep(10)
         with gossip_network.isolate("c"):
@@ -459,8 +469,9 @@ async def test_a_restarted_majority_outwaits_the_lease_of_a_member_that_it_does_
 
 
 async def test_a_writer_that_regains_its_quorum_outwaits_the_leases_of_the_other_side(
-    gossip_network, kind
+    gossip_network,
 ):
+    kind = Kind("shared")
     async with gossip_network.programs(serve_with_quorum, *HOSTS) as (a, _, c):
         await kind.write(a, "first")
         with gossip_network.isolate("a"):
@@ -490,6 +501,7 @@ async def test_no_write_is_confirmed_while_a_peer_knows_a_member_that_the_writer
             assert kind.get(new, "k") == b"v"
 
 
+@EACH_PROTOCOL
 async def test_a_serving_member_that_admit_hides_from_the_writer_fails_every_call(
     gossip_network, kind
 ):

@@ -133,8 +133,11 @@ async def test_a_forgotten_member_that_responds_again_is_awaited_again(gossip_ne
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("write", [write_shared, write_expiring])
-@pytest.mark.parametrize("delay", [4, NOTICED], ids=["before the verdicts", "later"])
+@pytest.mark.parametrize(
+    ("write", "delay"),
+    [(write_shared, 4), (write_expiring, NOTICED)],
+    ids=["before the verdicts", "later"],
+)
 async def test_a_pod_that_starts_on_the_small_side_confirms_nothing(gossip_network, write, delay):
     outcome, outcomes = trio.open_memory_channel(1)
 

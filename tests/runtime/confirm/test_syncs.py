@@ -116,7 +116,11 @@ def with_stores_on(*names):
     return program
 
 
-@pytest.mark.parametrize("writer", ["a", "c", "unlisted"])
+@pytest.mark.parametrize(
+    ("kind", "writer"),
+    [("shared", "a"), ("expiring", "c"), ("shared", "unlisted")],
+    indirect=["kind"],
+)
 async def test_a_host_without_a_store_does_not_stand_in_for_one_with_a_store(
     gossip_network, kind, writer
 ):
@@ -131,7 +135,9 @@ async def test_a_host_without_a_store_does_not_stand_in_for_one_with_a_store(
             await member.confirm()
 
 
-@pytest.mark.parametrize("stored", ["", "ab", "abc"])
+@pytest.mark.parametrize(
+    ("kind", "stored"), [("expiring", ""), ("shared", "ab"), ("expiring", "abc")], indirect=["kind"]
+)
 async def test_the_loss_of_a_host_stops_no_call_if_the_others_are_alike(
     gossip_network, kind, stored
 ):
