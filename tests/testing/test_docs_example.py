@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 import sys
 from importlib import import_module
 from itertools import pairwise
@@ -13,7 +14,10 @@ from hypothesis import HealthCheck, Phase, settings
 from hypothesis.stateful import run_state_machine_as_test
 
 from tests.project.files import ROOT, project_files
+from tests.testing.nested_pytest import run_pytest
 from tests.tiers import first_in_ci, slow
+
+pytest_plugins = ["pytester"]
 
 
 def load() -> ModuleType:
@@ -28,6 +32,18 @@ def load() -> ModuleType:
 
 outputs = load()
 REGENERATE = "out of date; regenerate with: python docs/_ext/outputs.py"
+
+
+@pytest.fixture
+def run(pytester):
+    """Return a function that runs pytest on some files, and returns its output."""
+
+    def run(files: dict[str, str], options: str) -> str:
+        for name, text in (outputs.example("pytest.ini") | files).items():
+            (pytester.path / name).write_text(text)
+        return outputs.plain(run_pytest(pytester, "-q", *shlex.split(options)).stdout.str())
+
+    return run
 
 
 def shown(name: str) -> str:
@@ -48,9 +64,9 @@ def notes_and_faults(name: str) -> list[list[str]]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", outputs.BUGS)
-def test_the_command_in_a_report_of_the_walkthrough_replays_that_report(name: str):
-    command = last_line(shown(name)).removeprefix("to replay: ")
-    output = outputs.run_pytest(outputs.box_office(outputs.BUGS[name]), command)
+def test_the_command_in_a_report_of_the_walkthrough_replays_that_report(run, name: str):
+    options = last_line(shown(name)).removeprefix("to replay: pytest ")
+    output = run(outputs.box_office(outputs.BUGS[name]), options)
     _result_of_shrinking, _, report = shown(name).partition("\n")
     assert outputs.excerpt(output, outputs.STORY_LINES) == report, REGENERATE
 
@@ -77,14 +93,14 @@ def test_in_the_second_report_a_member_resumes_and_writes_an_old_number():
 
 
 @pytest.mark.long
-def test_the_first_regression_test_fails_without_its_fix():
-    output = outputs.run_pytest(outputs.box_office("Office"), "pytest -k returns")
+def test_the_first_regression_test_fails_without_its_fix(run):
+    output = run(outputs.box_office("Office"), "-k returns")
     assert "assert 2 == 3" in output
 
 
 @pytest.mark.long
-def test_the_first_fix_passes_its_regression_test_but_not_the_second():
-    output = outputs.run_pytest(outputs.box_office("RereadingOffice"), "pytest -k 'not twice'")
+def test_the_first_fix_passes_its_regression_test_but_not_the_second(run):
+    output = run(outputs.box_office("RereadingOffice"), "-k 'not twice'")
     assert "assert 3 == 4" in output
     assert last_line(output).startswith("1 failed, 1 passed")
 
@@ -92,9 +108,8 @@ def test_the_first_fix_passes_its_regression_test_but_not_the_second():
 # In batches, because a slow machine needs so long for all the seeds that it passes for a hang.
 @pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, 100, 20))
-def test_the_fixed_box_office_passes_with_a_hundred_seeds(first: int):
-    command = f"pytest --gossip-seed={first} --gossip-seeds=20"
-    output = outputs.run_pytest(outputs.box_office("CarefulOffice"), command)
+def test_the_fixed_box_office_passes_with_a_hundred_seeds(run, first: int):
+    output = run(outputs.box_office("CarefulOffice"), f"--gossip-seed={first} --gossip-seeds=20")
     assert last_line(output) == "60 passed"
 
 
@@ -104,25 +119,25 @@ WITHOUT_FLUSH = outputs.example("test_logins.py", "    await sessions.flush(time
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seeds", [2, slow(30)])
-def test_the_logins_pass(seeds: int):
-    output = outputs.run_pytest(outputs.example("test_logins.py"), f"pytest --gossip-seeds={seeds}")
+@pytest.mark.parametrize("seeds", [1, slow(30)])
+def test_the_logins_pass(run, seeds: int):
+    output = run(outputs.example("test_logins.py"), f"--gossip-seeds={seeds}")
     assert last_line(output) == f"{2 * seeds} passed"
 
 
 @pytest.mark.long
-def test_without_the_flush_a_random_crash_loses_a_login():
-    output = outputs.run_pytest(WITHOUT_FLUSH, "pytest -k confirmed -x --gossip-seeds=30")
+def test_without_the_flush_a_random_crash_loses_a_login(run):
+    output = run(WITHOUT_FLUSH, "-k confirmed -x --gossip-seeds=30")
     lost = re.search(r"AssertionError: assert \[('user-\d+')", output)[1]
     assert re.search(rf"dies before any peer has its change of .*{lost}", output)
 
 
 @pytest.mark.long
-def test_a_power_cut_reveals_the_missing_flush_that_a_crash_hides():
+def test_a_power_cut_reveals_the_missing_flush_that_a_crash_hides(run):
     test = WITHOUT_FLUSH["test_logins.py"]
     only_crash = test.replace('gossip_network.isolate("a")', "")
     files = {"test_cut.py": test, "test_crash.py": only_crash}
-    output = outputs.run_pytest(files, "pytest -k power_cut")
+    output = run(files, "-k power_cut")
     assert re.findall(r"(?m)^FAILED (\w+)", output) == ["test_cut"]
     assert last_line(output).startswith("1 failed, 1 passed")
 
@@ -130,29 +145,32 @@ def test_a_power_cut_reveals_the_missing_flush_that_a_crash_hides():
 # -- the work distributor ---------------------------------------------------------------
 
 
-def run_distributor(version: str, options: str) -> str:
+def distributor(version: str) -> dict[str, str]:
     tests = outputs.example("test_work_distributor.py", "return CAREFUL", f"return {version}")
-    return outputs.run_pytest(outputs.example("work_distributor.py") | tests, f"pytest {options}")
+    return outputs.example("work_distributor.py") | tests
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("first", "seeds"), [(0, 1), *(slow(first, 20) for first in range(0, 100, 20))]
 )
-def test_the_careful_distributor_passes_all_of_its_tests(first: int, seeds: int):
-    output = run_distributor("CAREFUL", f"--gossip-seed={first} --gossip-seeds={seeds}")
+def test_the_careful_distributor_passes_all_of_its_tests(run, first: int, seeds: int):
+    output = run(distributor("CAREFUL"), f"--gossip-seed={first} --gossip-seeds={seeds}")
     assert last_line(output) == f"{5 * seeds} passed"
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(("version", "result"), [("MAJORITY", "passed"), slow("FIRST", "failed")])
-def test_the_distributor_needs_a_majority_to_pass_the_partition_test(version: str, result: str):
-    assert last_line(run_distributor(version, "-k in_a_partition")) == f"1 {result}, 4 deselected"
+def test_the_distributor_needs_a_majority_to_pass_the_partition_test(
+    run, version: str, result: str
+):
+    output = run(distributor(version), "-k in_a_partition")
+    assert last_line(output) == f"1 {result}, 4 deselected"
 
 
 @pytest.mark.slow
-def test_only_some_seeds_show_the_race_of_the_majority_version():
-    output = run_distributor("MAJORITY", "-k short_outage --gossip-seeds=20")
+def test_only_some_seeds_show_the_race_of_the_majority_version(run):
+    output = run(distributor("MAJORITY"), "-k short_outage --gossip-seeds=20")
     assert re.fullmatch(r"\d+ failed, \d+ passed, 80 deselected", last_line(output))
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.testing.nested_pytest import run_pytest
 from tests.tiers import last_in_ci
 from trio_gossip.testing.kit.assertions import PLACES_MAX, FailedAssertions
 
@@ -64,8 +65,7 @@ async def test_sound(gossip_network):
 def test_failed_assertions_are_listed_and_change_no_outcome(pytester, workers):
     pytester.makeini("[pytest]\nfilterwarnings = error\n")
     pytester.makepyfile(test_it=TESTS)
-    options = ("-q", "-p", "no:cacheprovider", "-p", "no:asyncio", workers)
-    result = pytester.runpytest_subprocess(*options)
+    result = run_pytest(pytester, "-q", workers, plugins="trio xdist")
     result.assert_outcomes(passed=3)
     result.stdout.fnmatch_lines(
         [
@@ -79,7 +79,7 @@ def test_failed_assertions_are_listed_and_change_no_outcome(pytester, workers):
         ],
         consecutive=True,
     )
-    assert "failed assertions" not in pytester.runpytest_subprocess("-k", "sound").stdout.str()
+    assert "failed assertions" not in run_pytest(pytester, "-k", "sound").stdout.str()
 
 
 def test_only_assertions_are_kept_and_those_past_the_limit_are_counted():

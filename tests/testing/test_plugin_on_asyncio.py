@@ -3,9 +3,12 @@
 import pytest
 
 from tests.project.files import ROOT
+from tests.testing.nested_pytest import run_pytest
 
 pytest_plugins = ["pytester"]
 pytestmark = pytest.mark.long
+
+EXAMPLES = ROOT / "docs" / "examples"
 
 TESTS = """
 import asyncio, pytest, trio
@@ -65,26 +68,11 @@ def anyio_backend(): return "asyncio"
 """
 UNMARKED = "mark, fixture = lambda test: test, pytest.fixture"
 SCOPES = "asyncio_default_fixture_loop_scope = {0}\nasyncio_default_test_loop_scope = {0}\n"
-PLUGINS = {
-    "asyncio": "pytest_asyncio.plugin",
-    "anyio": "anyio.pytest_plugin",
-    "trio": "pytest_trio.plugin",
-}
 
 
-@pytest.fixture
-def run(pytester, monkeypatch):
-    """Return a function that runs pytest with only the named plugins and ours."""
-    pytest.importorskip("pytest_asyncio", reason="needs the dependency group 'servers'")
-    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
-
-    def run(plugins, *options):
-        modules = ["trio_gossip.testing.plugin", *map(PLUGINS.get, plugins.split())]
-        loaded = [f"-p{module}" for module in modules]
-        fast = ["-pno:cacheprovider", "--assert=plain", "--tb=short"]
-        return pytester.runpytest_subprocess(*loaded, *fast, *options, timeout=120)
-
-    return run
+def run(pytester, plugins, *options):
+    fast = ["--assert=plain", "--tb=short"]
+    return run_pytest(pytester, *fast, *options, plugins=plugins, timeout=120)
 
 
 @pytest.mark.parametrize(
@@ -97,10 +85,11 @@ def run(pytester, monkeypatch):
     ],
     ids=["strict with one loop", "auto alone", "anyio with trio", "anyio alone"],
 )
-def test_the_fixture_works_under_pytest_asyncio_and_anyio(pytester, run, plugins, head, ini):
+def test_the_fixture_works_under_pytest_asyncio_and_anyio(pytester, plugins, head, ini):
     pytester.makeini(f"[pytest]\nfilterwarnings = error\n{ini}")
     pytester.makepyfile(TESTS.format(head=head))
-    run(plugins).assert_outcomes(passed=3 + (ON_TRIO in head), xfailed=int(FAILING_FIXTURE in head))
+    result = run(pytester, plugins)
+    result.assert_outcomes(passed=3 + (ON_TRIO in head), xfailed=int(FAILING_FIXTURE in head))
 
 
 MISTAKES = """
@@ -125,10 +114,10 @@ async def test_two_plugins(gossip_network):
 """
 
 
-def test_a_wrong_mark_is_explained(pytester, run):
+def test_a_wrong_mark_is_explained(pytester):
     pytester.makeini("[pytest]\n" + SCOPES.format("function"))
     pytester.makepyfile(MISTAKES)
-    run("asyncio trio").stdout.fnmatch_lines_random(
+    run(pytester, "asyncio trio").stdout.fnmatch_lines_random(
         [
             "E *to run on asyncio, a test has to be async and marked*",
             "E *create_task() needs a test on asyncio*",
@@ -138,18 +127,18 @@ def test_a_wrong_mark_is_explained(pytester, run):
     )
 
 
-def test_the_rolling_deploy_example_passes_its_test(run):
-    run("asyncio", ROOT / "docs" / "examples" / "rolling_deploy").assert_outcomes(passed=1)
+def test_the_rolling_deploy_example_passes_its_test(pytester):
+    run(pytester, "asyncio", EXAMPLES / "rolling_deploy").assert_outcomes(passed=1)
 
 
-def test_the_chat_example_passes_its_tests(run):
-    run("asyncio", ROOT / "docs" / "examples" / "chat").assert_outcomes(passed=5)
+def test_the_chat_example_passes_its_tests(pytester):
+    run(pytester, "asyncio", EXAMPLES / "chat").assert_outcomes(passed=5)
 
 
 def test_the_mark_of_anyio_alone_runs_a_test_on_asyncio(pytester):
     head = "mark, fixture = pytest.mark.anyio, pytest.fixture"
     pytester.makepyfile(TESTS.format(head=head))
-    result = pytester.runpytest_subprocess("-p", "no:asyncio", "-k", "test_time_is_virtual")
+    result = run(pytester, "anyio trio", "-k", "test_time_is_virtual")
     result.assert_outcomes(passed=1, skipped=1)
 
 

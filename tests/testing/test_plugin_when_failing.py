@@ -5,15 +5,11 @@ import sys
 
 import pytest
 
+from tests.testing.nested_pytest import run_pytest
+
 pytest_plugins = ["pytester"]
 pytestmark = pytest.mark.long
 needs_signals = pytest.mark.skipif(sys.platform == "win32", reason="needs POSIX signals")
-
-PLUGINS = {
-    "trio": "pytest_trio.plugin",
-    "asyncio": "pytest_asyncio.plugin",
-    "anyio": "anyio.pytest_plugin",
-}
 
 HEAD = """
 import random, signal, threading
@@ -32,17 +28,12 @@ def send_inside_trio(number):
 @pytest.fixture
 def run(pytester, monkeypatch):
     """Return a function that runs tests with only our plugin, that of a mark, and named ones."""
-    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     monkeypatch.setenv("COLUMNS", "200")
 
-    def run(tests, mark, *options, plugins=()):
-        modules = ["trio_gossip.testing.plugin", PLUGINS[mark], *plugins]
-        for module in modules:
-            pytest.importorskip(module, reason="needs the dependency group 'servers'")
+    def run(tests, mark, *options, plugins=""):
         pytester.makepyfile(test_it=HEAD + tests.replace("MARK", mark))
-        loaded = [f"-p{module}" for module in modules]
-        fast = ["-pno:cacheprovider", "--assert=plain", "--tb=short"]
-        return pytester.runpytest_subprocess(*loaded, *fast, *options, timeout=120)
+        fast = ["--assert=plain", "--tb=short"]
+        return run_pytest(pytester, *fast, *options, plugins=f"{mark} {plugins}", timeout=120)
 
     return run
 
@@ -78,7 +69,7 @@ async def test_next(gossip_network):
 @needs_signals
 @pytest.mark.parametrize("mark", ["trio", "asyncio", pytest.param("anyio", marks=pytest.mark.slow)])
 def test_pytest_timeout_fails_a_test_with_its_own_message_and_the_next_one_runs(run, mark):
-    result = run(TOO_LONG, mark, "--timeout=100", plugins=["pytest_timeout"])
+    result = run(TOO_LONG, mark, "--timeout=100", plugins="timeout")
     result.assert_outcomes(failed=3, passed=1)
     result.stdout.fnmatch_lines(
         [
@@ -114,7 +105,7 @@ async def test_a_handler_of_the_test(gossip_network):
 
 @needs_signals
 def test_another_handler_of_sigalrm_is_left_alone(run):
-    run(OWN_ALARM, "trio", plugins=["pytest_timeout"]).assert_outcomes(passed=2)
+    run(OWN_ALARM, "trio", plugins="timeout").assert_outcomes(passed=2)
 
 
 INTERRUPTED = """

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from tests.testing.nested_pytest import run_pytest
 from trio_gossip.testing import GossipNetwork
 
 pytest_plugins = ["pytester"]
@@ -60,7 +61,7 @@ def test_a_timeout_locates_the_test_when_the_block_is_in_a_fixture(
     pytester: pytest.Pytester,
 ) -> None:
     pytester.makepyfile(test_it=FIXTURE)
-    result = pytester.runpytest_subprocess("-p", "no:cacheprovider")
+    result = run_pytest(pytester)
     result.stdout.fnmatch_lines(
         ["*TooSlowError: *waiting forever, at test_it.py:14 in test_it, test_it.py:10 in program.*"]
     )

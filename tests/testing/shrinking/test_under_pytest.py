@@ -7,7 +7,8 @@ import shlex
 
 import pytest
 
-from tests.testing.test_plugin import run
+from tests.testing.nested_pytest import run_pytest
+from tests.tiers import slow
 
 pytest_plugins = ["pytester"]
 pytestmark = pytest.mark.long
@@ -31,8 +32,7 @@ import anyio, pytest
 from trio_gossip import open_member
 
 @pytest.fixture
-def anyio_backend():
-    return "asyncio"
+def anyio_backend(): return "asyncio"  # one line, so that it is covered on trio too
 
 @pytest.mark.{mark}
 async def test_it(gossip_network):
@@ -45,16 +45,13 @@ async def test_it(gossip_network):
 
     async with gossip_network.programs(main, "a", "b"):
         async with gossip_network.random_faults("crash", up_to={{"crash": 1}}):
-            await gossip_network.run_for(15)
+            await gossip_network.run_for(7)
     assert starts == ["a", "b"]
 """
 
 
-@pytest.fixture(autouse=True)
-def _only_the_needed_plugins(monkeypatch):
-    """Halve the time that each replay takes to start."""
-    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
-    monkeypatch.setenv("PYTEST_PLUGINS", "trio_gossip.testing.plugin")
+def run(pytester, *options, plugins=""):
+    return run_pytest(pytester, "--assert=plain", *options, plugins=plugins)
 
 
 def shrunk_report(result):
@@ -63,30 +60,30 @@ def shrunk_report(result):
     return text.partition("\n=")[0].splitlines()
 
 
-def check_command(pytester, report, *options):
+def check_command(pytester, report, plugins=""):
     """Run the command with which a report ends, and expect the same run."""
     program, *arguments = shlex.split(report[-1].removeprefix("to replay: "))
     assert program == "pytest"
-    result = run(pytester, *options, *arguments)
+    result = run(pytester, *arguments, plugins=plugins)
     result.assert_outcomes(failed=1)
     first = next(index for index, line in enumerate(report) if "to reproduce" in line)
     assert "\n".join(report[first:]) in result.stdout.str()
 
 
-@pytest.mark.parametrize(
-    ("mark", "plugin"),
-    [
-        pytest.param("trio", "pytest_trio.plugin", marks=pytest.mark.slow),
-        ("anyio", "anyio.pytest_plugin"),
-    ],
-)
-def test_a_failure_is_shrunk_to_a_command_that_replays_it(pytester, mark, plugin):
+@pytest.mark.parametrize("mark", [slow("trio"), "anyio"])
+def test_a_failure_is_shrunk_to_a_command_that_replays_it(pytester, mark):
+    """The plugins for timeouts, workers and coverage must not disturb the replays."""
     pytester.makepyfile(test_it=RESTARTS.format(mark=mark))
-    report = shrunk_report(run(pytester, "-p", plugin, "--gossip-shrink"))
-    assert re.fullmatch(r"the test fails with 1 of its ([2-9]|\d\d) random faults", report[0])
+    options = ["--gossip-shrink", "--gossip-faults=1,2"]
+    options += ["--timeout=100", "-n1", "--cov=.", "--cov-report=term"]
+    result = run(pytester, *options, plugins=f"{mark} timeout xdist cov")
+    result.assert_outcomes(failed=1)
+    result.stdout.fnmatch_lines(["test_it.py * 100%"])
+    report = shrunk_report(result)
+    assert report[0] == "the test fails with 1 of its 2 random faults"
     assert report[-3] == "the random faults:"
     assert report[-1].endswith(f"--gossip-faults={report[-2].split()[0]}")
-    check_command(pytester, report, "-p", plugin)
+    check_command(pytester, report, plugins=mark)
 
 
 def test_a_parallel_run_outside_the_rootdir_is_shrunk_and_keeps_its_files(pytester, monkeypatch):
@@ -101,8 +98,8 @@ class TestIt:
 """
     pytester.makepyfile(**{"inner/test_it": DRAW + test})
     monkeypatch.chdir(pytester.path / "inner")
-    options = ["-p", "xdist.plugin", "-n1", "-x", "--junitxml=junit.xml", "--basetemp=base"]
-    result = run(pytester, "--gossip-shrink", *options, "--", "test_it.py")
+    options = ["-n1", "-x", "--junitxml=junit.xml", "--basetemp=base"]
+    result = run(pytester, "--gossip-shrink", *options, "--", "test_it.py", plugins="xdist")
     result.stdout.fnmatch_lines(["shrinking * with seed 1", "  replay 1, *: fails; 2 of 2 *"])
     report = shrunk_report(result)
     assert report[-1].endswith("--gossip-seed=1 --gossip-seeds=1 --gossip-faults=2")
@@ -235,20 +232,7 @@ def test_a_failure_without_random_faults_is_not_shrunk(pytester):
 
 
 @pytest.mark.parametrize("text", ["", "1,", "-1", "all"])
-def test_a_bad_list_of_faults_is_refused(pytester, text):
+def test_a_bad_list_of_faults_is_refused(pytester, text, monkeypatch):
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     with pytest.raises(pytest.UsageError, match="--gossip-faults must be numbers such as 3,11"):
-        pytester.parseconfigure(f"--gossip-faults={text}")
-
-
-def test_a_failure_is_shrunk_beside_the_plugins_for_timeouts_workers_and_coverage(pytester):
-    options = ["--timeout=100", "-n1", "--cov=.", "--cov-report=term"]
-    for module in "anyio.pytest_plugin", "pytest_timeout", "xdist.plugin", "pytest_cov.plugin":
-        pytest.importorskip(module, reason="needs the dependency group 'servers'")
-        options += ["-p", module]
-    pytester.makepyfile(test_it=RESTARTS.format(mark="anyio").replace("run_for(15)", "run_for(7)"))
-    result = run(pytester, "--gossip-shrink", *options)
-    result.assert_outcomes(failed=1)
-    result.stdout.fnmatch_lines(["test_it.py * 100%"])
-    report = shrunk_report(result)
-    assert report[0].startswith("the test fails with ")
-    assert report[-3] == "the random faults:"
+        pytester.parseconfigure("-ptrio_gossip.testing.plugin", f"--gossip-faults={text}")

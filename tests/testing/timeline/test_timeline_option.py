@@ -4,6 +4,8 @@ import re
 
 import pytest
 
+from tests.testing.nested_pytest import run_pytest
+
 pytest_plugins = ["pytester"]
 pytestmark = pytest.mark.long
 
@@ -28,7 +30,7 @@ async def test_needs_one_fault(gossip_network):
 
 def run(pytester, *options):
     pytester.makepyfile(test_it=TESTS)
-    return pytester.runpytest_subprocess("-p", "no:cacheprovider", "-p", "no:asyncio", *options)
+    return run_pytest(pytester, *options)
 
 
 def named_files(pytester, result):
@@ -47,11 +49,12 @@ def test_each_failed_run_gets_a_file_that_its_report_names(pytester):
 
 
 def test_shrinking_adds_only_the_file_of_the_smallest_failure(pytester):
-    result = run(pytester, "-k", "one_fault", "--gossip-shrink", "--gossip-timeline=drawn")
+    options = ["--gossip-faults=1,2", "--gossip-shrink", "--gossip-timeline=drawn"]
+    result = run(pytester, "-k", "one_fault", *options)
     first, shrunk = named_files(pytester, result)
     assert sorted([first, shrunk]) == sorted((pytester.path / "drawn").iterdir())
     faults = [file.read_text(encoding="utf-8").count(" pause a for ") for file in (first, shrunk)]
-    assert faults[0] > faults[1] == 1
+    assert faults == [2, 1]
     result.stdout.fnmatch_lines(["timeline: *", "the random faults:", "*pause*", "to replay: *"])
 
 
