@@ -83,7 +83,7 @@ def superseded_updates_stay_queued(monkeypatch):
 
     monkeypatch.setattr(Context, "enqueue_broadcast", enqueue_broadcast)
     monkeypatch.setattr(Lane, "fill", lambda *arguments: [])
-    return "form work ends"
+    return "form work"
 
 
 @breaks("memory-bounds")

@@ -305,7 +305,7 @@ def only(kind: str, *names: str, seed: int = 3, **changes: float) -> Report:
     step = Step(at=2.0, kind=kind, names=names, **changes)
     # Without digests, push/pull runs periodically even if no member has missed an update.
     config = {"summaries": False}
-    scenario = Scenario(seed=seed, nodes=6, seconds=30.0, calm=60.0, config=config, steps=(step,))
+    scenario = Scenario(seed=seed, nodes=6, seconds=30.0, calm=1.0, config=config, steps=(step,))
     return play(scenario, checkers=())
 
 

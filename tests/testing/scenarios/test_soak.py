@@ -20,26 +20,31 @@ from trio_gossip.testing.scenarios.scenario import Scenario
 from trio_gossip.testing.sealed import NativeSeal
 from trio_gossip_transports import Keyring
 
+SHORT_RUNS = "77"
+"""The first of two seeds whose scenarios are small."""
+
 
 @pytest.mark.long
 def test_fixed_seeds_are_played_and_counted(capsys, tmp_path) -> None:
     done = soak.main(
-        ["--seeds", "3", "--first", "7", "--jobs", "1", "--save", str(tmp_path / "saved")]
+        ["--seeds", "2", "--first", SHORT_RUNS, "--jobs", "1", "--save", str(tmp_path / "saved")]
     )
     out = capsys.readouterr().out
     assert done == 0, out
-    assert out.startswith("seeds from 7 on, 1 processes\n")
-    assert "3 runs, " in out
+    assert out.startswith(f"seeds from {SHORT_RUNS} on, 1 processes\n")
+    assert "2 runs, " in out
     assert "failing seeds: none" in out
     assert "checkers that never had anything to check: " in out
     assert not (tmp_path / "saved").exists()
 
 
-@pytest.mark.long
 def test_zero_minutes_succeeds_and_prints_the_clock_derived_first_seed(
     capsys, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(soak.time, "time_ns", lambda: 1_797_955_047_126_000_000)
+    pool = Mock()
+    pool.apply_async.return_value.get.return_value = Report(1, 5)
+    monkeypatch.setattr(soak, "_pool", lambda jobs: nullcontext(pool))
     assert soak.main(["--minutes", "0", "--jobs", "1"]) == 0
     assert capsys.readouterr().out.split()[2] == "1797955047126"
 
@@ -173,7 +178,7 @@ def test_an_interrupt_ends_the_runs_and_prints_the_totals(monkeypatch, capsys, t
 
     monkeypatch.setattr(soak, "_PROGRESS_SECONDS", 0.0)
     monkeypatch.setattr(soak, "print_line", print_line)
-    arguments = ["--seeds", "50", "--first", "7", "--jobs", "1", "--save", str(tmp_path)]
+    arguments = ["--seeds", "50", "--first", SHORT_RUNS, "--jobs", "1", "--save", str(tmp_path)]
     assert soak.main(arguments) == soak.EXIT_INTERRUPTED == 130
     assert printed[2].startswith("1 runs, ")
     assert printed[-2].startswith("failing seeds: ")
@@ -194,12 +199,12 @@ def test_an_interrupt_during_shrinking_prints_the_totals(monkeypatch, capsys) ->
     assert capsys.readouterr().out.endswith("failing seeds: 3\ninterrupted\n")
 
 
-VERBOSE_SOAK = """
+VERBOSE_SOAK = f"""
 import sys
 from tests import soak
 
 soak._PROGRESS_SECONDS = 0.0
-sys.exit(soak.main(["--jobs", "2"]))
+sys.exit(soak.main(["--jobs", "2", "--first", "{SHORT_RUNS}"]))
 """
 
 

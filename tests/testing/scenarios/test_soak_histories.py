@@ -10,6 +10,7 @@ import pytest
 from tests import soak, soak_all, soak_histories
 from tests.project.files import ROOT
 
+PLUGINS = "trio_gossip.testing.plugin,xdist.plugin,_hypothesis_pytestplugin"
 CONFTEST = "from tests.conftest import pytest_generate_tests\n"
 HISTORY = """
 import os
@@ -39,6 +40,10 @@ def test_a_failure_prints_its_seed_and_a_command_that_repeats_it(tmp_path, monke
     (tmp_path / "tests" / "test_new.py").write_text(HISTORY)
     (tmp_path / "tests" / "test_broken.py").write_text("from hypothesis import missing")
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    monkeypatch.setenv("PYTEST_PLUGINS", PLUGINS)
+    # Without its cache, Hypothesis parses each of our modules for constants.
+    monkeypatch.setenv("HYPOTHESIS_STORAGE_DIRECTORY", str(ROOT / ".hypothesis"))
     monkeypatch.setattr(soak_histories, "ROOT", tmp_path)
     monkeypatch.setattr(soak_histories.time, "time_ns", lambda: 500 * 1_000_000)
 

@@ -50,7 +50,6 @@ class Outcome:
     rings: set[tuple[str, ...]] = attrs.Factory(set)
     drops: Counter[str] = attrs.Factory(Counter)
     packets: int = 0
-    digest: str = ""
 
     @property
     def missing_broadcasts(self) -> list[tuple[str, bytes]]:
@@ -149,7 +148,6 @@ def rotate_under_load(
         outcome.packets += process.packets_sent
         outcome.drops.update({reason: counts[reason] for reason in DROPS if counts[reason]})
     outcome.rings = {process.seal.key_ids for process in simulation.processes.values()}
-    outcome.digest = simulation.digest()
     return outcome
 
 

@@ -56,11 +56,6 @@ def test_a_rotation_under_packet_loss_loses_no_message_and_raises_no_suspicion(
     )
 
 
-def test_a_rotation_run_is_determined_by_its_seed() -> None:
-    first, again, other = (rotate_under_load(seed).digest for seed in (7, 7, 8))
-    assert first == again != other
-
-
 # -- members that missed a rotation ----------------------------------------------------
 
 

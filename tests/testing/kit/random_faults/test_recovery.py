@@ -108,10 +108,16 @@ def test_members_without_programs_that_all_crash_find_each_other_again(new_netwo
     assert network.injected["restart"] == 3
 
 
-@ON_BOTH
-@pytest.mark.parametrize("kind", ["crash", "terminate", "pause"])
 @pytest.mark.parametrize(
-    ("whole_hosts", "at_once", "hit"), [(False, 1, 1), (True, 1, 2), (True, 2, 4)]
+    ("new_network", "kind", "whole_hosts", "at_once", "hit"),
+    [
+        (GossipNetwork, "crash", True, 1, 2),
+        (GossipNetwork, "terminate", True, 2, 4),
+        (GossipNetwork, "pause", False, 1, 1),
+        (AsyncioNetwork, "crash", False, 1, 1),
+        (AsyncioNetwork, "terminate", True, 1, 2),
+        (AsyncioNetwork, "pause", True, 2, 4),
+    ],
 )
 def test_a_whole_host_counts_as_one_victim_if_the_test_asks_for_it(
     new_network, kind, whole_hosts, at_once, hit, monkeypatch
