@@ -4,6 +4,7 @@ A target accepts any bytes and catches the exceptions that its parser is allowed
 exception is a finding. Targets are deterministic, so a finding can be replayed.
 """
 
+from functools import cache
 from pathlib import Path
 
 from tests.fuzz.expiring import expiring_streams
@@ -59,6 +60,7 @@ TARGETS = {
 """Targets by name."""
 
 
+@cache
 def corpus_of(target):
     """Return the committed inputs of a target, in a fixed order."""
     return project_files(CORPUS / target)

@@ -54,10 +54,11 @@ def test_a_run_passes_only_without_crashes_slow_calls_or_memory_growth(
 
 
 CRASHING = """
-import multiprocessing, pathlib, sys
+import atheris, multiprocessing, pathlib, sys
+from tests.fuzz.targets import TARGETS  # first, because instrumenting the library takes seconds
 from tests.fuzz import atheris_child
 
-atheris_child.TARGETS["planted"] = lambda data: 1 / (len(data) - 3)
+TARGETS["planted"] = atheris.instrument_func(lambda data: 1 / (len(data) - 3))
 folder = pathlib.Path(sys.argv[1])
 arguments = "planted", folder, [f"-artifact_prefix={folder}/", "-seed=1", "-runs=10000"]
 multiprocessing.get_context("fork").Process(target=atheris_child.main, args=arguments).start()

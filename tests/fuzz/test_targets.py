@@ -16,7 +16,13 @@ FILE_BYTES_MAX = 1024
 
 
 @pytest.mark.parametrize("target", TARGETS)
-def test_every_corpus_input_passes_its_target(target):
+def test_every_corpus_input_passes_its_target(target, monkeypatch):
+    """Findings must be reproducible, so no target may use the system's randomness."""
+
+    def refuse(_):
+        raise AssertionError("a target called os.urandom")
+
+    monkeypatch.setattr("os.urandom", refuse)
     inputs = corpus_of(target)
     assert inputs, f"there is no corpus for {target}; see tests/fuzz/seeds.py"
     for path in inputs:
@@ -42,19 +48,6 @@ def test_the_corpus_stays_small():
         assert len(inputs) <= FILES_MAX
         for path in inputs:
             assert path.stat().st_size <= FILE_BYTES_MAX < INPUT_BYTES_MAX, path
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("target", TARGETS)
-def test_targets_do_not_use_os_urandom(target, monkeypatch):
-    """Findings must be reproducible, so no target uses the system's randomness."""
-
-    def refuse(_):
-        raise AssertionError("a target called os.urandom")
-
-    monkeypatch.setattr("os.urandom", refuse)
-    for path in corpus_of(target)[:5]:
-        TARGETS[target](path.read_bytes())
 
 
 # -- arbitrary bytes, arbitrary steps and mutated corpus inputs ------------------------
