@@ -8,32 +8,31 @@ CLEAR, END, FULL = 256, 257, 4095
 def compress(data: bytes) -> bytes:
     """Compress ``data`` with LZW, least significant bit first and with 8-bit literals."""
     codes: list[tuple[int, int]] = [(CLEAR, 9)]
-    table = {bytes((value,)): value for value in range(256)}
+    table: dict[tuple[int, int], int] = {}  # the code of a sequence with one more byte
     highest, width = END, 9
-    last = b""
 
-    def put(sequence: bytes, longer: bytes) -> None:
+    def put(code: int, following: int) -> None:
         nonlocal highest, width
-        codes.append((table[sequence], width))
+        codes.append((code, width))
         highest += 1
         width += highest == 1 << width
         if highest == FULL:
             codes.append((CLEAR, width))
-            for each in [each for each in table if len(each) > 1]:
-                del table[each]
+            table.clear()
             highest, width = END, 9
-        elif longer:
-            table[longer] = highest
-
-    for value in data:
-        longer = last + bytes((value,))
-        if longer in table:
-            last = longer
         else:
-            put(last, longer)
-            last = longer[-1:]
-    if last:
-        put(last, b"")
+            table[code, following] = highest
+
+    if data:
+        last = data[0]
+        for value in data[1:]:
+            longer = table.get((last, value))
+            if longer is None:
+                put(last, value)
+                last = value
+            else:
+                last = longer
+        put(last, END)
     codes.append((END, width))
     return pack(codes)
 
