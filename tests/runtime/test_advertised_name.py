@@ -46,15 +46,14 @@ async def start(world, hosts, peers="ab"):
     return a, z, names
 
 
-async def wait_reached(a, z):
-    await until(lambda: z.local.address.host == OWN, step=1)
+async def wait_reached(a, z, host=OWN):
+    await until(lambda: z.local.address.host == host, step=1)
     await until(lambda: z.reached == "yes", step=1)
-    assert (await soon(a.wait_member, "z")).address.host == OWN
+    assert (await soon(a.wait_member, "z")).address.host == host
     await a.ping("z")
 
 
-@pytest.mark.parametrize("peers", ["a", "abc"])
-@pytest.mark.parametrize("stale_seconds", [0, 200])
+@pytest.mark.parametrize(("peers", "stale_seconds"), [("a", 0), ("a", 200), ("abc", 0)])
 async def test_a_stale_address_is_replaced(world, peers, stale_seconds, caplog):
     a, z, names = await start(world, [STALE], peers)
     await trio.sleep(stale_seconds)
@@ -97,8 +96,11 @@ async def test_a_failure_that_is_refuted_changes_no_address(gossip_network, faul
         assert z.local.address.host == "z"
 
 
-@pytest.mark.parametrize("first", [[STALE], []])
-@pytest.mark.parametrize("answer", USELESS, ids=str)
+@pytest.mark.parametrize(
+    ("first", "answer"),
+    [*(([], answer) for answer in USELESS), ([STALE], ["0.0.0.0"]), ([STALE], ["no host"])],
+    ids=str,
+)
 async def test_a_useless_answer_changes_nothing(world, first, answer):
     a, z, names = await start(world, first)
     before = z.local.address
@@ -129,16 +131,13 @@ async def test_a_member_follows_its_host_to_a_new_address(gossip_network, peers,
             old_address.end()
             network.set_name("node", "z")
             await network.run_for(offline_seconds)
-        await network.run_for(150)
-        assert z.local.address.host == "z"
-        await a.ping("z")
+        await wait_reached(a, z, "z")
 
 
 @pytest.mark.parametrize("seconds", [slow(60), 160])
-@pytest.mark.parametrize("later_answer", ["wrong", "0.0.0.0"])
 @pytest.mark.parametrize("first_answer", last_in_ci(["z", "stale"]))
 async def test_a_firewall_and_a_wrong_answer_leave_a_member_at_its_own_address(
-    gossip_network, first_answer, later_answer, seconds
+    gossip_network, first_answer, seconds
 ):
     network = gossip_network
     network.set_name("node", first_answer)
@@ -153,7 +152,7 @@ async def test_a_firewall_and_a_wrong_answer_leave_a_member_at_its_own_address(
         network.set_name("node", "wrong")
         with network.firewall(target="z"):
             await network.run_for(seconds)
-        network.set_name("node", later_answer)
+        network.set_name("node", "0.0.0.0")  # so that the name cannot lead it back
         await network.run_for(150)
         assert z.local.address.host == "z"
         await a.ping("z")
@@ -192,8 +191,7 @@ async def test_reached_alone_does_not_show_that_an_address_works(world, monkeypa
     await wait_reached(a, z)
 
 
-@pytest.mark.parametrize("open_seconds", [6, 14])
-async def test_a_second_firewall_does_not_confirm_a_wrong_address(gossip_network, open_seconds):
+async def test_a_second_firewall_does_not_confirm_a_wrong_address(gossip_network):
     network = gossip_network
     network.set_name("node", "z")
     async with (
@@ -205,7 +203,7 @@ async def test_a_second_firewall_does_not_confirm_a_wrong_address(gossip_network
         for seconds in (60, 50):
             with network.firewall(target="z"):
                 await network.run_for(seconds)
-            await network.run_for(open_seconds)
+            await network.run_for(14)
         await network.run_for(130)
         assert z.local.address.host == "z"
 

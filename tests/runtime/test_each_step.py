@@ -15,7 +15,7 @@ import trio
 from tests.engine.faulty import let_hook_errors_escape
 from tests.runtime.life import run
 from tests.runtime.world import catching, config_of, seed_of, until
-from tests.tiers import first_in_ci, first_quick
+from tests.tiers import first_in_ci
 from trio_gossip import (
     JoinError,
     LocalProtocolError,
@@ -122,8 +122,14 @@ def test_an_engine_error_at_any_call_propagates_and_ends_the_run(monkeypatch):
         assert times > 1
 
 
-@pytest.mark.parametrize("step", first_quick(1, range(0, 40, 3)))
-async def test_an_error_in_the_with_block_at_any_step_propagates_unwrapped(world, step):
+@pytest.mark.long
+async def test_an_error_in_the_with_block_at_any_step_propagates_unwrapped(world):
+    for step in range(0, 40, 3):
+        await raise_in_block(world, step)
+        await world.kill("b")
+
+
+async def raise_in_block(world, step):
     b = await world.start("b")
     error = KeyError(step)
     async with world.network.transport("10.0.0.1") as transport:

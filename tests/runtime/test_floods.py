@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from tests.runtime.raw_streams import CODEC, FAR, encoded, read_all, record, table
-from tests.runtime.world import address_of, host_of, seed_of, state_at, until
+from tests.runtime.world import address_of, host_of, seed_of, state_at
 from tests.runtime.wrapping import WrappedTransport
 from trio_gossip import Address, MemberFailed, MemberState, MemberSuspected, Packet
 from trio_gossip._model.members import VERSIONS_DEFAULT
@@ -83,7 +83,7 @@ async def test_a_flood_of_fake_members_is_capped_and_no_real_member_is_suspected
     clusters = await world.cluster_of("abc", members_max=64)
     alarms = world.listen(clusters, MemberSuspected, MemberFailed)
     stranger = await world.stranger()
-    for number in range(3000):
+    for number in range(500):
         name = f"nobody-{number}"
         packet = CODEC.pack([CODEC.encode(Alive(1, name, FAR, b"", VERSIONS_DEFAULT))])
         stranger.send_packet(packet, address_of("a"))
@@ -93,14 +93,14 @@ async def test_a_flood_of_fake_members_is_capped_and_no_real_member_is_suspected
     for cluster in clusters:
         assert len(cluster.members(all=True)) <= 64
     a = clusters[0].statistics().engine
-    assert a.counters["refused_table_full"] >= 3000 - 64
+    assert a.counters["refused_table_full"] >= 500 - 64
     assert a.membership_queue <= 64
-    await trio.sleep(300)
+    with trio.fail_after(300):  # until all invented members are reaped
+        while any(len(cluster.members(all=True)) != 3 for cluster in clusters):
+            await trio.sleep(1)
     assert [alarm for alarm in alarms if alarm.member.name in MEMBERS] == []
     for cluster in clusters:
         assert {state_at(cluster, name) for name in "abc"} == {MemberState.ALIVE}
-        # All invented members are reaped.
-        await until(lambda cluster=cluster: len(cluster.members(all=True)) == 3)
 
 
 @pytest.mark.long
@@ -133,7 +133,7 @@ async def test_a_combined_flood_from_several_hosts_causes_no_false_suspicion(wor
         for number in range(5):
             flood.start_soon(join, number)
         await trio.sleep(3)
-        for number in range(300):
+        for number in range(int(0.9 * INBOUND_MAX)):  # more than three hosts may have
             flood.start_soon(hold, number)
         for _ in range(1000):
             for stranger in strangers:

@@ -143,10 +143,11 @@ async def test_a_name_with_a_thousand_addresses_does_not_evict_other_seeds(world
     a = await world.start("a", transport=transport)
     with pytest.raises(JoinError):
         await a.join([seed_of("b"), "gossip"])
-    await trio.sleep(600.0)
+    await trio.sleep(8 * LOOK_UP_SECONDS)
     del transport.dialled[:]
-    await trio.sleep(600.0)
-    assert address_of("b") in transport.dialled
+    with trio.fail_after(600.0):
+        while address_of("b") not in transport.dialled:
+            await trio.sleep(1)
 
 
 async def test_a_name_whose_addresses_all_fail_has_one_error(world):

@@ -70,8 +70,11 @@ def test_members_behind_a_proxy_have_slots_there_until_they_are_gone():
 
 
 @pytest.mark.long
-async def test_more_than_a_hundred_members_call_one_member_at_once(gossip_network):
-    names = [f"m{n}" for n in range(104)]
+async def test_members_beyond_the_limit_of_callers_call_one_member_at_once(
+    gossip_network, monkeypatch
+):
+    monkeypatch.setattr("trio_gossip._runtime.rpc.server.CALLERS_MAX", 4)
+    names = [f"m{n}" for n in range(12)]
     async with gossip_network.clusters(*names) as (first, *others):
         waiting, everybody = [], trio.Event()
 

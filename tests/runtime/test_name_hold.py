@@ -167,6 +167,9 @@ def test_readiness_of_twins_at_two_seeds_does_not_flap(gossip_seed):
 def test_twins_that_both_lost_say_so_until_one_stops(ending, caplog):
     async def play(network):
         async with trio.open_nursery() as nursery:
+            # Each twin reaches another seed first.
+            network.set_link("x", "b", latency=0.005)
+            network.set_link("y", "a", latency=0.005)
             members, scopes = await start_twins(network, nursery, "ab")
             assert members["a"].member("web").address != members["b"].member("web").address
             for seed in "ab":
@@ -190,7 +193,7 @@ def test_twins_that_both_lost_say_so_until_one_stops(ending, caplog):
             assert members["y"].trouble() is None
             nursery.cancel_scope.cancel()
 
-    network = GossipNetwork(5)  # a seed with which a and b keep different twins
+    network = GossipNetwork(0)
     network.run(play, network)
 
 

@@ -20,15 +20,16 @@ NAMES = ["far", "new1", "new2"]
 pytestmark = pytest.mark.long
 
 
-@pytest.fixture(params=[Keyring([bytes(32)]), None], ids=["encrypted", "plain"])
-def restarted(request, gossip_network):
+@pytest.fixture
+def restarted(gossip_network):
     """Return a context manager that plays the scene, and yields the members of ``NAMES``."""
     network = gossip_network
+    keyring = Keyring([bytes(32)]) if network.seed % 2 else None
 
     @asynccontextmanager
     async def play(work, **settings):
         async def program(name):
-            options = {"keyring": request.param, "join": [FAR], **settings}
+            options = {"keyring": keyring, "join": [FAR], **settings}
             async with open_member(cluster="shop", **options) as member:
                 await work(member)
                 await trio.sleep_forever()

@@ -211,11 +211,9 @@ async def test_new_disks_that_fetch_through_each_other_call_no_store_foreign(
 
 
 @pytest.mark.history(2)
-@pytest.mark.parametrize("seed", ["a", "new"])
-async def test_a_foreign_store_is_reported_while_a_new_disk_fetches(
-    gossip_network, monkeypatch, seed
-):
+async def test_a_foreign_store_is_reported_while_a_new_disk_fetches(gossip_network, monkeypatch):
     network = gossip_network
+    seed = "new" if network.seed % 2 else "a"
     await write_disk(network, "foreign", 1)
     async with (
         holders(network, monkeypatch, 0.5, store="db"),

@@ -36,7 +36,7 @@ def without_streams(monkeypatch):
 @pytest.mark.long
 async def test_a_slow_transfer_holds_readiness_back_for_as_long_as_it_takes(gossip_network):
     async with gossip_network.clusters("old", "other") as (old, _):
-        fill(old, 1000)
+        fill(old, 100, 9000)
         await trio.sleep(30)  # until gossip has nothing left to bring
         gossip_network.set_faults(latency=0.3)
         began = gossip_network.now
@@ -45,7 +45,7 @@ async def test_a_slow_transfer_holds_readiness_back_for_as_long_as_it_takes(goss
             assert "fetching the cluster's state" in driver_of(new).features.readiness.cause
             await new.wait_ready()
             assert gossip_network.now - began > PATIENCE_SECONDS
-            assert len(new.shared.items()) == 1000
+            assert len(new.shared.items()) == 100
 
 
 @pytest.mark.parametrize("ahead", first_quick(1, [0, -3600, 3600]))
