@@ -8,6 +8,11 @@ import trio
 from tests.runtime.world import host_of, names_of, seed_of, soon
 from trio_gossip import JoinError
 
+SECONDS = 120
+"""The time that two clusters get to merge. It spans four push/pulls, the reaping of a failed
+member, a survivor's search, and dozens of attempts to reach a lost address.
+"""
+
 
 @pytest.mark.long
 @pytest.mark.parametrize("restarts", ["at once", "later"])
@@ -19,7 +24,7 @@ async def test_reusing_a_dead_members_address_does_not_merge_two_clusters(world,
     await soon(a.wait_member, "c", state="failed" if restarts == "at once" else "reaped")
     z = await world.start("z", host=host_of("c"))
     await z.join([seed_of("x")])
-    await trio.sleep(300)
+    await trio.sleep(SECONDS)
     assert names_of(a) == names_of(b) == ["a", "b"]
     assert names_of(x) == names_of(y) == names_of(z) == ["x", "y", "z"]
 
@@ -30,7 +35,7 @@ async def test_a_lone_member_at_a_dead_members_address_is_not_joined(world):
     await world.kill("b")
     await soon(a.wait_member, "b", state="failed")
     z = await world.start("z", host=host_of("b"))
-    await trio.sleep(300)
+    await trio.sleep(SECONDS)
     assert names_of(a) == ["a"]
     assert names_of(z) == ["z"]
 
@@ -49,7 +54,7 @@ async def test_clusters_with_different_names_never_merge(world, caplog):
     x, y = await world.cluster_of("xy", cluster="bank")
     with pytest.raises(JoinError, match="a belongs to the cluster 'shop', and x to another one"):
         await x.join([seed_of("a")])
-    await trio.sleep(600)
+    await trio.sleep(SECONDS)
     assert names_of(a) == names_of(b) == ["a", "b"]
     assert names_of(x) == names_of(y) == ["x", "y"]
     logged = [text for text in caplog.messages if "belongs to the cluster 'shop'" in text]
@@ -62,7 +67,7 @@ async def test_a_dead_member_is_not_revived_by_its_name_in_another_cluster(world
     await world.kill("c")
     other = await world.start("c", cluster="bank")
     await soon(a.wait_member, "c", state="failed")
-    await trio.sleep(600)
+    await trio.sleep(SECONDS)
     assert names_of(a) == names_of(b) == ["a", "b"]
     assert names_of(other) == ["c"]
 
@@ -87,6 +92,6 @@ async def test_a_member_without_a_cluster_name_does_not_bridge_two_clusters(worl
     await monitor.join([seed_of("a")])
     with pytest.raises(JoinError, match="another one"):
         await monitor.join([seed_of("x")])
-    await trio.sleep(300)
+    await trio.sleep(SECONDS)
     assert names_of(a) == names_of(b) == names_of(monitor) == ["a", "b", "m"]
     assert names_of(x) == names_of(y) == ["x", "y"]

@@ -13,6 +13,7 @@ import threading
 import time
 import tracemalloc
 from contextlib import AsyncExitStack, suppress
+from functools import cache
 
 import pytest
 import trio
@@ -87,6 +88,7 @@ def respond(form, outcome):
     return bytes(SIZE) if form == "bytes" else "x" * SIZE
 
 
+@cache  # declaring a call takes longer than making it
 def name_of(form, outcome, is_stream, request=str, response=str):
     name = f"{form}.{outcome}.{is_stream}".replace(" ", "-")
     declare = StreamCall if is_stream else Call

@@ -7,6 +7,7 @@ from tests.drivers import driver_of
 from trio_gossip import LocalProtocolError, Reason
 from trio_gossip._runtime.history import LINES_MAX
 from trio_gossip._runtime.loop_lag import LoopLag
+from trio_gossip.engine._anti_entropy.rejoin import SEARCH_SECONDS
 
 
 def gone(cluster):
@@ -15,11 +16,11 @@ def gone(cluster):
 
 @pytest.mark.long
 async def test_gone_members_are_listed_with_time_and_reason_until_gone_time(gossip_network):
-    async with gossip_network.clusters(*"abcd", gone_time=300.0) as (a, _, c, _):
+    async with gossip_network.clusters(*"abcd", gone_time=100.0) as (a, _, c, _):
         await c.leave()
         await gossip_network.run_for(10)
         await gossip_network.crash("b")
-        await gossip_network.run_for(200)
+        await gossip_network.run_for(50)
         assert a.member("b") is None, "the engine must have reaped b"
         assert gone(a) == [("b", "failed"), ("c", "left")]
         failed, left = a.gone()
@@ -27,7 +28,7 @@ async def test_gone_members_are_listed_with_time_and_reason_until_gone_time(goss
         assert ", confirmed by " in failed.why
         assert (left.reason, left.why) == (Reason.GOODBYE, "it left gracefully")
         assert failed.since > left.since
-        await gossip_network.run_for(95)
+        await gossip_network.run_for(45)
         assert gone(a) == [("b", "failed")]
         await gossip_network.run_for(10)
         assert gone(a) == []
@@ -202,7 +203,9 @@ async def test_cut_off_lasts_until_all_failed_members_are_forgotten(
         assert trouble_kind(a) == "cut off"
         for name in names[1:]:
             await gossip_network.crash(name)
-        await gossip_network.run_for(1000)
+        while len(a.members(all=True)) > 1:  # until all are reaped
+            await gossip_network.run_for(10)
+        await gossip_network.run_for(SEARCH_SECONDS)
         assert trouble_kind(a) == "cut off"
         for name in names[1:]:
             await a.forget(name)

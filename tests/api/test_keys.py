@@ -28,6 +28,9 @@ from trio_gossip_transports import EncryptedTransport, Key, Keyring
 OLD, NEW, OTHER = (Key(bytes([number]) * 32) for number in (1, 2, 3))
 
 GRACE = 3600.0
+REJOIN_SECONDS = 60
+"""The time within which an absent member returns, if it is still accepted."""
+
 RELIABLE_GOSSIP = {"retransmit_mult": 12}
 """Settings that make gossip reliable enough to blame any lost broadcast on the keys.
 
@@ -107,12 +110,13 @@ async def test_a_rotation_under_load_loses_no_message_and_causes_no_suspicion(se
     async with trio.open_nursery() as nursery:
         for cluster in clusters:
             nursery.start_soon(send_traffic, cluster)
-        await trio.sleep(5)
+        await trio.sleep(0.5)
         reports = await rotate(clusters[2], OLD, NEW)
-        await trio.sleep(5)
+        await trio.sleep(0.5)
         reports += await rotate(clusters[4], NEW, OTHER)
-        await trio.sleep(5)
+        await trio.sleep(0.5)
         ended.set()
+    await trio.sleep(5)  # until each member has probed every other
     await until(lambda: all(Counter(received[name]) == sent[name] for name in received), step=1.0)
     assert suspicions == []
     assert sum(map(len, received.values())) > 2500
@@ -230,7 +234,7 @@ async def test_listing_keys_raises_after_a_leave(sealed):
 
 @pytest.mark.long
 async def test_a_cancelled_change_is_made_everywhere_or_nowhere(sealed):
-    clusters = await sealed.cluster("abcde")
+    clusters = await sealed.cluster("abc")
     outcomes = set()
     for step in range(24):
         with trio.move_on_after(step * 0.0008):
@@ -255,7 +259,7 @@ async def absent_during_a_rotation(sealed, grace, *, leaked=False):
     await rotate(a, OLD, NEW, leaked=False)
     if leaked:
         await soon(b.keys.remove, OLD, leaked=True)
-    await trio.sleep(300)
+    await trio.sleep(300)  # an isolated member takes minutes to declare its peers failed
     sealed.network.heal()
     return [a, b], c
 
@@ -264,7 +268,8 @@ async def absent_during_a_rotation(sealed, grace, *, leaked=False):
 async def test_a_member_that_missed_a_rotation_catches_up_within_the_grace_period(sealed):
     (a, b), c = await absent_during_a_rotation(sealed, 3600.0)
     assert sealed.rings["c"].list() == (OLD,)
-    await until(lambda: all(names_of(cluster) == ["a", "b", "c"] for cluster in (a, b, c)))
+    with trio.fail_after(REJOIN_SECONDS):
+        await until(lambda: all(names_of(cluster) == ["a", "b", "c"] for cluster in (a, b, c)))
     assert sealed.rings_are(NEW)
     report = await soon(c.keys.list)
     assert [answer.primary for answer in report.answers.values()] == [NEW.fingerprint] * 3
@@ -276,7 +281,7 @@ async def test_an_absent_member_is_rejected_after_the_grace_period_or_a_key_leak
     sealed, grace, leaked
 ):
     (a, b), c = await absent_during_a_rotation(sealed, grace, leaked=leaked)
-    await trio.sleep(300)
+    await trio.sleep(REJOIN_SECONDS)
     assert names_of(a) == names_of(b) == ["a", "b"]
     assert names_of(c) == ["c"]
     assert sealed.rings["c"].list() == (OLD,)

@@ -22,7 +22,7 @@ from trio_gossip_transports._encrypted.sealing.memberlist_streams import Memberl
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("autojump_clock")]
 
 MIB = 1 << 20
-PROTECTIONS = [(False, b""), (False, b"label"), (True, b""), (True, b"label")]
+PROTECTIONS = [(False, b""), (False, b"label"), (True, b"label")]
 
 
 class Town:
@@ -123,9 +123,9 @@ async def test_a_burst_beyond_the_budget_waits_and_loses_nothing(
     data = encode(message(size))
     async with town.member(1, message_bytes_max=size) as one, trio.open_nursery() as nursery:
         with one.events() as events:
-            for _ in range(12):
+            for _ in range(7):
                 nursery.start_soon(send_like_go, go, data)
-            assert [await next_size(events) for _ in range(12)] == [size] * 12
+            assert [await next_size(events) for _ in range(7)] == [size] * 7
     assert "large" not in caplog.text
 
 

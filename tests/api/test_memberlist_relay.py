@@ -7,6 +7,7 @@ import trio
 
 from tests.drivers import driver_of
 from trio_gossip import MessageReceived
+from trio_gossip.engine._messaging import relay
 
 NAMES = [f"10.0.0.{number}" for number in range(1, 11)]
 
@@ -18,8 +19,10 @@ def counts(clusters, name):
 @pytest.mark.long
 @pytest.mark.parametrize("repeats", [False, True], ids=["events unread", "apps rebroadcast"])
 async def test_a_broadcast_sent_once_reaches_all_members_and_relaying_stops(
-    gossip_network, repeats
+    gossip_network, monkeypatch, repeats
 ):
+    monkeypatch.setattr(relay, "SEEN_SECONDS", 15.0)
+
     async def repeat(cluster, task_status):
         seen = set()
         with cluster.events() as events:
@@ -41,7 +44,7 @@ async def test_a_broadcast_sent_once_reaches_all_members_and_relaying_stops(
             driver.turn(driver.engine.receive_packet, packet, clusters[0].local.address)
         await gossip_network.run_for(10)
         copies = counts(clusters, "relay_repeated")
-        await gossip_network.run_for(130)
+        await gossip_network.run_for(2 * relay.SEEN_SECONDS + 10)
         assert counts(clusters, "relay_queued") == [3] * len(NAMES)
         assert counts(clusters, "relay_repeated") == copies
         nursery.cancel_scope.cancel()

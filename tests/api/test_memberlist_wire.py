@@ -11,6 +11,7 @@ from trio_gossip import JoinError, LocalProtocolError, MessageReceived, Versions
 from trio_gossip._model.addresses import Address
 from trio_gossip.codec._memberlist import MemberlistCodec
 from trio_gossip.codec.messages import Dead, Record, Suspect, SyncMembers, SyncOpen
+from trio_gossip.engine._detector.reachability import CHECK_INTERVAL_MAX
 
 VERSIONS = bytes((1, 5, 2, 0, 0, 0))
 SERF = Versions(user_min=2, user_max=5, user=4)
@@ -152,7 +153,7 @@ async def test_faults_trigger_no_requests_that_memberlist_does_not_support(gossi
         with gossip_network.pause(NAMES[3]):
             await gossip_network.run_for(20)
         with gossip_network.firewall(source=NAMES[0], target=NAMES[1], streams=True):
-            await gossip_network.run_for(300)
+            await gossip_network.run_for(3 * CHECK_INTERVAL_MAX)
         assert all(cluster.reached == "unknown" for cluster in clusters)
 
 

@@ -56,7 +56,7 @@ async def test_a_serious_trouble_does_not_hide_another_from_the_gauges(gossip_ne
                 "not saving",
             ]
         gossip_network.heal()
-        await gossip_network.run_for(120)
+        await gossip_network.run_for(40)
         assert not any(troubles(a).values())
 
 

@@ -38,7 +38,7 @@ async def test_each_side_of_a_partition_names_the_hosts_that_it_misses(gossip_ne
             assert "b does not respond" in advice
             assert kinds(c) == ["no quorum", "cut off"]
             assert silence(c) == {"a": 1, "b": 1, "c": 0}
-        await gossip_network.run_for(120)
+        await gossip_network.run_for(20)
         assert (a.trouble(), c.trouble()) == (None, None)
         assert not any(silence(c).values())
 

@@ -240,7 +240,7 @@ async def test_a_member_that_missed_an_event_receives_it_later(gossip_network, c
         with gossip_network.pause(NAMES[1]):
             clusters[0].broadcast(b"now", name="deploy")
             await gossip_network.run_for(3)
-        await gossip_network.run_for(300)
+        await gossip_network.run_for(3 * clusters[1].config.push_pull_interval)
         clusters[0].broadcast(b"", name="end")
         names = []
         async for event in events:

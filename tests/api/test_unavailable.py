@@ -3,6 +3,7 @@
 import ast
 import importlib
 import pickle
+import re
 from pathlib import Path
 
 import pytest
@@ -88,7 +89,10 @@ def exception_classes():
         root = Path(importlib.import_module(package).__file__).parent
         for path in root.rglob("*.py"):
             module = ".".join(path.relative_to(root.parent).with_suffix("").parts)
-            for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
+            source = path.read_text(encoding="utf-8")
+            if not re.search(r"class \w+\([^:]*(Error|Exception)", source):
+                continue  # only saves the time to parse it
+            for node in ast.walk(ast.parse(source)):
                 if not isinstance(node, ast.ClassDef):
                     continue
                 bases = [ast.unparse(base) for base in node.bases]
