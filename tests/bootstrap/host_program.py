@@ -1,9 +1,11 @@
-"""One host of ``test_reloads.py``: it forks a worker for each line of its standard input.
+"""The parent of the workers of ``test_reloads.py``: it forks one for each line of its input.
 
-A line is the JSON of ``open_member``'s arguments. Workers report their members and warnings as JSON
-lines. The previous release runs this too, so it uses only the API that both have.
+A line is JSON, with the worker's network namespace and ``open_member``'s arguments. Workers report
+their members and warnings as JSON lines. The previous release runs this too, so it uses only the
+API that both have.
 """
 
+import ctypes
 import json
 import logging
 import os
@@ -28,6 +30,13 @@ class Reporter(logging.Handler):
         report(name=self.worker, warning=record.getMessage())
 
 
+def enter_namespace(path):
+    """Move this process to another host. ``os.setns`` would need Python 3.12."""
+    with open(path) as namespace:
+        if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), 0) != 0:
+            raise OSError(ctypes.get_errno(), f"cannot enter {path}")
+
+
 async def work(options):
     async with open_member(**options) as cluster:
         with cluster.events() as events:
@@ -40,9 +49,10 @@ signal.signal(signal.SIGCHLD, signal.SIG_IGN)
 os.setpgid(0, 0)
 for line in sys.stdin:
     if not os.fork():
-        options = json.loads(line)
+        namespace, options = json.loads(line)
         logging.getLogger().addHandler(Reporter(options["name"]))
         try:
+            enter_namespace(namespace)
             trio.run(work, options)
         except Exception as error:
             report(name=options["name"], error=repr(error))

@@ -91,7 +91,7 @@ async def watch_the_end(a, block, end):
 @ENDS
 @pytest.mark.sockets
 async def test_the_others_see_how_a_block_ended(end, expected):
-    async with open_member("a", HERE) as a:
+    async with open_member("a", HERE, leave_linger=0.0) as a:
         block = open_member("b", HERE, join=[a.local.address])
         assert await watch_the_end(a, block, end) is expected
 

@@ -79,7 +79,7 @@ async def test_a_restart_on_another_port_joins_once_its_name_is_released(
         b = await gossip_network.restart("b", port=8000, join=())
         await first_join(b, [a.local.address], pytest.fail)
         assert "and is released in about half a minute; retrying in the" in caplog.text
-        await gossip_network.run_for(120)
+        await gossip_network.run_for(60)
         assert a.member("b").address.port == 8000
         assert names(b) == ["a", "b", "c"]
 

@@ -41,19 +41,19 @@ class Site:
         self.views, self.pids, self.warnings, self.faults = {}, {}, [], []
         self._changed, self._numbers, self._keys = threading.Condition(), count(), {}
         self._programs, self._readers = {}, []
+        self._namespaces = [f"/proc/{each.keeper.pid}/ns/net" for each in namespaces]
         for application in APPLICATIONS if with_keys else ():
             self._keys[application] = str(folder / f"{application}.keys")
             Keyring([Key.generate()]).save(self._keys[application])
         for version, code in versions.items():
-            for host, namespace in enumerate(namespaces):
-                program = self._programs[host, version] = subprocess.Popen(
-                    [*namespace.prefix, sys.executable, str(PROGRAM)],
-                    stdin=subprocess.PIPE,
-                    stdout=subprocess.PIPE,
-                    env=os.environ | importing_from(code) | {"PYTEST_GOSSIP_RUN": ""},
-                )
-                self._readers.append(threading.Thread(target=self._read, args=[program]))
-                self._readers[-1].start()
+            program = self._programs[version] = subprocess.Popen(
+                [*namespaces[0].prefix, sys.executable, str(PROGRAM)],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                env=os.environ | importing_from(code) | {"PYTEST_GOSSIP_RUN": ""},
+            )
+            self._readers.append(threading.Thread(target=self._read, args=[program]))
+            self._readers[-1].start()
 
     def _read(self, program):
         for line in program.stdout:
@@ -92,8 +92,8 @@ class Site:
                 options["keyring"] = self._keys[application]
             else:
                 options["plain"] = True
-            program = self._programs[host, version]
-            os.write(program.stdin.fileno(), json.dumps(options).encode() + b"\n")
+            line = json.dumps([self._namespaces[host], options]) + "\n"
+            os.write(self._programs[version].stdin.fileno(), line.encode())
         self._wait(lambda: all(name in self.views for name in names))
         return names
 

@@ -6,6 +6,7 @@ from contextlib import suppress
 import pytest
 import trio
 
+from tests.runtime.world import until
 from trio_gossip import ConfigError, JoinError, PeerUnreachableError, open_member
 
 pytestmark = pytest.mark.long
@@ -114,7 +115,7 @@ async def test_a_worker_waits_for_keys_that_its_older_neighbour_is_still_fetchin
         for name in "bcd":
             await trio.sleep(1.5)
             nursery.start_soon(keep_running, network, worker, name)
-        await trio.sleep(60)
+        await until(lambda: len(worker.reads) == 4, step=1)
         nursery.cancel_scope.cancel()
     assert worker.reads == dict.fromkeys("abcd", KEYS)
 

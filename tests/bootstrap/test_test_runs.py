@@ -77,14 +77,14 @@ async def test_another_host_reaches_a_test_as_its_seed(member):
 
 
 @pytest.mark.long
-def test_each_run_has_one_mark_for_all_its_workers_and_subprocesses(pytester):
+def test_each_run_has_one_mark_for_all_its_workers_and_subprocesses(pytester, monkeypatch):
     pytester.makepyfile(
         f"""
         import os, pathlib, subprocess, sys, pytest
 
         READ = "from trio_gossip._util.run_mark import *; print(find_test_run().decode(), end='')"
 
-        @pytest.mark.parametrize("number", range(4))
+        @pytest.mark.parametrize("number", range(2))
         def test_mark(number):
             pathlib.Path("mark-" + os.environ["{RUN_VARIABLE}"]).touch()
             if sys.platform == "linux":
@@ -93,8 +93,9 @@ def test_each_run_has_one_mark_for_all_its_workers_and_subprocesses(pytester):
                 pathlib.Path("mark-" + mark).touch()
         """
     )
-    for _ in range(2):
-        pytester.runpytest_subprocess("-n2", "-pno:asyncio").assert_outcomes(passed=4)
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    for options in (["-pxdist", "-n2"], []):
+        pytester.runpytest_subprocess("-ptrio_gossip", *options).assert_outcomes(passed=2)
     assert len(list(pytester.path.glob("mark-*"))) == 2
 
 

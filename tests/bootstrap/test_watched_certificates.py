@@ -8,6 +8,7 @@ import sys
 import tempfile
 import threading
 from contextlib import AsyncExitStack
+from functools import partial
 from itertools import permutations
 from pathlib import Path
 
@@ -16,7 +17,7 @@ import trio
 
 from tests.bootstrap.options import QUICK, echo
 from tests.cli.certificate_files import CA, OTHER_CA, issued
-from tests.cli.control.control_helpers import wait_until
+from tests.runtime.world import until
 from trio_gossip import open_member, start_member
 from trio_gossip._bootstrap import security
 from trio_gossip_transports._tls import transport
@@ -25,6 +26,8 @@ pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
 HERE = "127.0.0.1:0"
 PATIENCE = 60.0
+
+wait_until = partial(until, step=0.01)
 
 
 class MountedSecret:
