@@ -54,8 +54,11 @@ class SharedConfirms:
 
     def _add(self, caller: ThreadResult[None], timeout: float | None) -> None:
         group = self._open
-        if group is not None and group.timeout == timeout and self._confirmer.try_add_follower():
-            self._enter(group, caller)
+        if group is not None and group.timeout == timeout:
+            if self._confirmer.try_add_follower():
+                self._enter(group, caller)
+            else:  # a task of its own could start first, and take the place of the whole group
+                caller.set_exception(self._confirmer.refuse_as_crowded())
             return
         group = _Group(timeout)
         self._open = group
