@@ -26,4 +26,6 @@ def _tracked() -> tuple[Path, ...]:
 
 def project_files(folder: Path = ROOT, ending: str = "") -> list[Path]:
     """Return the project's files below ``folder`` whose names end with ``ending``, in order."""
-    return [path for path in _tracked() if path.name.endswith(ending) and folder in path.parents]
+    depth = len(folder.parts)  # `path.parents` is many times slower
+    below = (path for path in _tracked() if path.parts[:-1][:depth] == folder.parts)
+    return [path for path in below if path.name.endswith(ending)]
