@@ -11,7 +11,6 @@ import sys
 import time
 import zlib
 
-import pytest
 from xdist.scheduler import EachScheduling
 
 HANG_SECONDS = 300

@@ -33,8 +33,7 @@ class Signal:
     def notify_at(self, time: float) -> None:
         """Wake the tasks that are waiting now when trio's clock reaches ``time``, at the latest."""
         for scope in self._waiting:
-            if time < scope.deadline:
-                scope.deadline = time
+            scope.deadline = min(scope.deadline, time)
 
     @staticmethod
     async def wait_any(*signals: Signal, until: float = math.inf) -> None:
