@@ -102,4 +102,16 @@ def test_ci_requires_the_old_versions_unless_the_clone_is_shallow(machine, is_sh
     machine.stub("make", f'echo "$*: ${REQUIRE_VARIABLE}"')
     output = machine.run(ROOT / ".ci/run").stdout.splitlines()
     assert f"demo test: {value}" in output
-    assert f"test-long: {value}" in output
+    (long_tests,) = (line for line in output if "test-long" in line and "finished" not in line)
+    assert long_tests.endswith(f": {value}")
+
+
+@pytest.mark.long
+@needs_ci_scripts
+@pytest.mark.parametrize("target", ["lint", "demo", "test-long"])
+def test_ci_fails_if_one_of_the_checks_that_run_at_once_fails(machine, target):
+    machine.stub("id", "echo 1000")
+    machine.stub("sudo", "exit 1")
+    machine.stub("apt-get", "exit 1")
+    machine.stub("make", f'for each; do [ "$each" != {target} ] || exit 3; done')
+    assert machine.run(ROOT / ".ci/run").returncode == 3
