@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 
 import pytest
@@ -13,6 +14,9 @@ from trio_gossip.metrics import ClusterCollector
 
 DASHBOARD = ROOT / "docs" / "grafana.json"
 RULES = ROOT / "docs" / "deploy" / "alerts.yaml"
+
+LAZY_COLLECTOR = {"GOGC": "off", "GOMEMLIMIT": "500MiB"}
+"""Settings for Go's garbage collector, which would take a third of promtool's time."""
 
 needs_prometheus = pytest.mark.needs("Prometheus")
 
@@ -35,7 +39,7 @@ def check_rules(folder, series, *, step="1m", evaluation_interval="1m", **tests)
     settings = {"rule_files": [str(RULES)], "evaluation_interval": evaluation_interval}
     file.write_text(yaml.safe_dump({**settings, "tests": [case]}))
     command = ["promtool", "test", "rules", file]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    done = subprocess.run(command, env=os.environ | LAZY_COLLECTOR, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
