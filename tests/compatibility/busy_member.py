@@ -169,7 +169,11 @@ async def make_large_calls(cluster, name, stop):
     async for number in Rounds():
         size = randomness.randint(100_000, 1_000_000)
         text = randomness.randbytes(size // 2).hex()
-        response = await cluster.ask_any("role=web", REVERSE, Text(name, number, text), timeout=30)
+        # The test waits for a call between each pair, which would take long to happen by chance.
+        peers = [each for each in cluster.members() if each.name != cluster.local.name]
+        in_turn = peers[number % len(peers)] if peers else None
+        request = Text(name, number, text)
+        response = await cluster.ask_any("role=web", REVERSE, request, prefer=in_turn, timeout=30)
         assert response == text[::-1]
         report("large call", number)
         if stop.is_set():

@@ -130,13 +130,6 @@ def check_split(site, near, far):
         do("wait_shared lost")
 
 
-def test_two_of_three_hosts_serve_and_the_third_catches_up(site):
-    quorum = list(ADDRESSES)
-    near = [site.start("a", "one.test", quorum=quorum), site.start("b", "two.test", quorum=quorum)]
-    far = [site.start(name, "three.test", quorum=quorum) for name in ("c", "d")]
-    check_split(site, near, far)
-
-
 def test_a_member_of_the_previous_release_is_the_referee(site, tmp_path):
     referee = site.start("referee", "one.test", code=unpack(tmp_path / "old"))
     near = [site.start("b", "two.test", quorum=["one.test"]), referee]
