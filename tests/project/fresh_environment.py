@@ -15,8 +15,8 @@ from packaging.requirements import Requirement
 from tests.project.files import ROOT
 
 
-def create_environment(folder: Path) -> Path:
-    """Create an environment that holds only the wheel, and return its interpreter."""
+def create_environment(folder: Path) -> None:
+    """Create an environment that holds only the wheel."""
     venv.create(folder, symlinks=True)
     python = folder / "bin" / "python"
     build = [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", folder]
@@ -24,7 +24,6 @@ def create_environment(folder: Path) -> Path:
     (wheel,) = folder.glob("*.whl")
     pip = [sys.executable, "-m", "pip", "--isolated", "--python", python]
     subprocess.run([*pip, "install", "--no-index", "--no-deps", wheel], cwd=folder, check=True)
-    return python
 
 
 def link_requirement(folder: Path, requirement: Requirement) -> None:

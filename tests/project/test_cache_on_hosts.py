@@ -77,13 +77,11 @@ def site(tmp_path):
         yield site
 
 
-def test_a_hundred_callers_of_a_cold_key_share_one_computation(site):
+def test_neither_a_hundred_callers_nor_a_rolling_deploy_recompute_a_key(site):
     reads = ["read"] + ["cold"] * 33
     assert site.do(a=reads, b=reads, c=[*reads, "cold"]) == [33, 33, 34]
     assert site.computed() == {"cold": 1}
 
-
-def test_a_rolling_deploy_recomputes_no_key(site):
     assert site.read_everywhere() == [len(KEYS)] * 3
     for name, reader in zip(ADDRESSES, "bca", strict=True):
         site.terminate(name)
@@ -92,7 +90,7 @@ def test_a_rolling_deploy_recomputes_no_key(site):
         site.start(name)
         site.wait_for_all()
         assert site.read_everywhere() == [len(KEYS)] * 3
-    assert site.computed() == Counter(KEYS)
+    assert site.computed() == Counter(["cold", *KEYS])
 
 
 @pytest.mark.slow

@@ -29,7 +29,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.cli.certificate_files import write_member
-from tests.cli.processes import ANY_PORT, PATIENCE, agent, environment, run, run_to_end
+from tests.cli.processes import ANY_PORT, PATIENCE, agent, environment, run
 from tests.drivers import driver_of
 from tests.project.copies import COPY
 from tests.project.files import ROOT, project_files
@@ -348,7 +348,7 @@ async def test_the_agent_serves_health_checks_without_a_token(monkeypatch, socke
     monkeypatch.setenv(TOKEN, SECRET)
     control = str(socket_folder / "a.sock")
     async with agent("a", "--http", "127.0.0.1:0", "--control", control):
-        info = await in_thread(run_to_end, "info", "--json", "--control", control)
+        info = await in_thread(run, "info", "--json", "--control", control)
         address = json.loads(info.stdout)["http"]
         assert probes() == {"/livez", "/readyz"}
         for path in probes():
@@ -469,7 +469,7 @@ async def test_an_agent_exposes_the_metrics_used_by_the_alerts_and_dashboard(
     options += ["--tls-cert", "member.pem", "--tls-key", "member.key", "--tls-ca", "ca.pem"]
     options += ["--quorum", "127.0.0.1"]
     async with agent("a.example", *options, cwd=secrets) as (_, address):
-        info = await in_thread(run_to_end, "info", "--json", "--control", control)
+        info = await in_thread(run, "info", "--json", "--control", control)
         host, port = address.split(":")
         with socket.socket(type=socket.SOCK_DGRAM) as stranger:
             stranger.sendto(b"not sealed", (host, int(port)))
@@ -499,7 +499,7 @@ async def test_the_health_check_ignores_the_http_proxy(socket_folder):
         closed_port.bind(("127.0.0.1", 0))
         proxy = {"http_proxy": f"http://127.0.0.1:{closed_port.getsockname()[1]}", "no_proxy": ""}
         async with agent("a", "--http", "127.0.0.1:0", "--control", control):
-            info = await in_thread(run_to_end, "info", "--json", "--control", control)
+            info = await in_thread(run, "info", "--json", "--control", control)
             port = json.loads(info.stdout)["http"].rstrip("/").rpartition(":")[2]
             arguments = [word.replace("7980", port) for word in rest]
             await in_thread(partial(tool, sys.executable, *arguments, env=os.environ | proxy))

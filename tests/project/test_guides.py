@@ -1,6 +1,7 @@
 """Each program in the manual's guides prints the output that is recorded beside it."""
 
 import re
+import runpy
 import subprocess
 import sys
 
@@ -17,19 +18,12 @@ ON_BOTH_LOOPS = [
 ]
 
 
-def run(program, folder):
-    command = [sys.executable, str(program)]
-    done = subprocess.run(
-        command, cwd=folder, capture_output=True, text=True, timeout=120, check=False
-    )
-    assert done.returncode == 0, done.stderr
-    return done.stdout
-
-
 @pytest.mark.long
 @pytest.mark.parametrize("output", OUTPUTS, ids=lambda path: path.stem)
-def test_the_program_prints_the_documented_output(output, tmp_path):
-    assert run(output.with_suffix(".py"), tmp_path) == output.read_text()
+def test_the_program_prints_the_documented_output(output, tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    runpy.run_path(str(output.with_suffix(".py")), run_name="__main__")
+    assert capsys.readouterr().out == output.read_text()
 
 
 @pytest.mark.long
@@ -41,7 +35,10 @@ def test_the_program_prints_the_same_on_the_other_loop(program, tmp_path):
     text = text.replace(f"import {found['loop']}\n", f"import {found['other']}\n")
     changed = tmp_path / program.name
     changed.write_text(text.replace(found[0], found["call"]))
-    assert run(changed, tmp_path) == program.with_suffix(".out").read_text()
+    printed = subprocess.check_output(
+        [sys.executable, changed], cwd=tmp_path, text=True, timeout=120
+    )
+    assert printed == program.with_suffix(".out").read_text()
 
 
 @pytest.mark.long

@@ -7,6 +7,7 @@ import inspect
 import os
 import subprocess
 import sys
+from functools import cache
 
 import pytest
 
@@ -20,6 +21,7 @@ HEAVY = (
 """Modules that opening a cluster must not load. ``asyncio`` is handled separately below."""
 
 
+@cache
 def _loaded(statement: str) -> set[str]:
     """Return the top-level modules that a fresh process has loaded after ``statement``."""
     script = f"import sys\n{statement}\nprint(*sys.modules)"

@@ -2,6 +2,7 @@
 
 import re
 import signal
+import time
 
 import pytest
 
@@ -26,7 +27,10 @@ def serve(terminal, step):
 
 
 def wait_for_output(terminal, command, text):
-    terminal.repeat_until(lambda: text in terminal.start(command).read_all())
+    deadline = time.monotonic() + PATIENCE
+    while text not in (output := terminal.run_here(command).output):
+        assert time.monotonic() < deadline, output
+        time.sleep(0.2)
 
 
 def check_chat(*hosts):
@@ -50,22 +54,18 @@ def test_no_recipe_names_its_store_in_the_code_or_puts_it_in_the_working_directo
     assert set(re.findall(r"TRIO_GOSSIP_STORE(?:=|: |, value: )(.)", text)) == {"/", "~"}
 
 
-def test_step_1_shares_a_flag_that_outlasts_a_restart(terminal):
+def test_steps_1_to_3_keep_a_flag_through_a_restart_that_adds_a_chat_and_a_job(terminal):
     server = serve(terminal, 1)
     wait_for_output(terminal, "trio-gossip members", "3 of 3")
+    assert terminal.curl(GET) == (200, ['{"beta":null}'])
     assert terminal.curl(PUT) == (204, [])
     terminal.curl_until(GET, 200, FLAG)
     server.press_ctrl_c()
     assert server.wait() == 0
-    serve(terminal, 1)
-    assert terminal.curl(GET) == (200, FLAG)
 
-
-def test_steps_2_and_3_add_a_chat_and_a_job(terminal):
     serve(terminal, 3)
+    assert terminal.curl(GET) == (200, FLAG)
     wait_for_output(terminal, "trio-gossip members", "3 of 3")
-    # The members find each other in the lifespan, and uvicorn only listens after that.
-    assert terminal.curl(GET) == (200, ['{"beta":null}'])
     check_chat(terminal.host)
     wait_for_output(terminal, "trio-gossip jobs", "1 scheduled")
     assert "succeeded" in terminal.start("trio-gossip jobs run report").read_all()
@@ -104,7 +104,7 @@ def test_steps_5_to_7_join_three_hosts_and_stop_a_deploy_with_a_wrong_key(termin
     ((ready, _),) = split_session(blocks(7, "console")[0].replace("10.0.0.1", "127.0.0.1"))
     for each in (terminal, other, third):
         each.save("app.py", app_after(6))
-        assert each.start(blocks(5, "sh")[0]).wait() == 0
+        assert each.run_here(blocks(5, "sh")[0]).exit_code == 0
     wrong, right = (each.folder.joinpath("cluster.keys").read_text() for each in (other, terminal))
     for each in (other, third):
         each.save("cluster.keys", right)

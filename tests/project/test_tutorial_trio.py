@@ -97,7 +97,7 @@ def test_steps_5_and_6_keep_a_stranger_out_and_survive_a_kill(terminal, capfd):
     mend_worker(terminal)
     serve_site(terminal)
     keygen, exports = blocks(5, "sh")
-    assert terminal.start(keygen).wait() == 0
+    assert terminal.run_here(keygen).exit_code == 0
     workers = {}
     for command in blocks(6, "sh")[0].splitlines():
         name = command.split()[-1]
