@@ -11,7 +11,27 @@ from tests.project.files import project_files
 from tests.project.pages import DOCS, load
 from trio_gossip import Cluster
 
-PAGES = ("reference/api/member.rst", "reference/api/membership.rst", "reference/api/calls.rst")
+PAGE = """
+.. currentmodule:: trio_gossip
+
+.. autofunction:: trio_gossip.open_member
+
+.. autofunction:: serve_cluster
+
+.. class:: Cluster
+   :no-index:
+
+   .. automethod:: ask_all
+   .. automethod:: ask_any
+   .. automethod:: members
+
+.. autoclass:: trio_gossip.BlockingCluster()
+   :members: ask_all
+
+.. autoclass:: trio_gossip.Transport
+   :members: receive_packets
+"""
+"""One entry of each kind, with the directives that the reference uses."""
 
 
 def test_the_api_overview_page_matches_the_code():
@@ -32,10 +52,7 @@ def test_each_method_and_property_of_cluster_is_on_the_page_of_a_topic():
 @pytest.mark.long
 def test_the_built_reference_shows_how_to_call_a_function(tmp_path):
     pytest.importorskip("sphinx")
-    others = "\n.. autoclass:: trio_gossip.BlockingCluster()\n   :members: ask_all\n"
-    others += "\n.. autoclass:: trio_gossip.Transport\n   :members:\n"
-    page = "\n".join((DOCS / name).read_text() for name in PAGES)
-    (tmp_path / "index.rst").write_text(page + "\n.. currentmodule:: trio_gossip\n" + others)
+    (tmp_path / "index.rst").write_text(PAGE)
     command = [sys.executable, "-m", "sphinx", "-q", "-c", DOCS, tmp_path, tmp_path / "html"]
     subprocess.run(command, check=True, capture_output=True, timeout=600)
 

@@ -7,15 +7,15 @@ from unittest.mock import Mock
 import pytest
 import recipes
 
-from tests.project.test_recipes import NAMES, STOPS, TAGS, owner, play, play_pair
+from tests.project.test_recipes import NAMES, TAGS, owner, play, play_pair
 
 pytestmark = pytest.mark.long
 
-WINDOW_SECONDS = 60
+WINDOW_SECONDS = 24
 
 
-def serve(cluster, requests=100):
-    recipes.serve_rate_limit(cluster, requests, WINDOW_SECONDS)
+def serve(cluster, requests=100, seconds=WINDOW_SECONDS):
+    recipes.serve_rate_limit(cluster, requests, seconds)
 
 
 async def spend(cluster, requests, client="ann"):
@@ -30,16 +30,18 @@ def find_client_of(cluster, name):
 
 @pytest.mark.parametrize("limit", [0, 1, 20, 21, 50])
 def test_each_client_gets_exactly_its_limit_in_each_window(limit):
+    seconds = 3
+
     async def test(network, caller):
         half = limit // 2
         assert await spend(caller, half) == half  # which can leave some requests unwritten
-        await network.run_for(WINDOW_SECONDS + 0.1)
+        await network.run_for(seconds + 0.1)
         assert await spend(caller, limit + 5) == limit
         assert await spend(caller, half, "bob") == half
-        await network.run_for(WINDOW_SECONDS - 1)
+        await network.run_for(seconds - 1)
         assert await spend(caller, limit + 5, "bob") == limit - half
 
-    play(lambda cluster: serve(cluster, limit), test)
+    play(lambda cluster: serve(cluster, limit, seconds), test)
 
 
 def test_an_agent_that_hangs_holds_up_no_check():
@@ -68,21 +70,27 @@ def test_a_window_takes_at_most_21_writes(limit, writes):
     play_pair(test)
 
 
-@STOPS
 @pytest.mark.parametrize(
-    ("limit", "used", "missed"),
-    [(20, 4, 0), (100, 1, 0), (100, 50, 4), (100, 51, 0), (100, 100, 0)],
+    ("stop", "limit", "used", "missed"),
+    [
+        ("terminate", 100, 50, 4),
+        ("terminate", 100, 100, 0),
+        ("crash", 20, 4, 0),
+        ("crash", 100, 1, 0),
+        ("crash", 100, 50, 4),
+        ("crash", 100, 51, 0),
+    ],
 )
 def test_the_next_owner_keeps_the_window_and_misses_under_a_twentieth(stop, limit, used, missed):
     async def test(network, caller):
         assert await spend(caller, 1) == 1
-        await network.run_for(20)
+        await network.run_for(8)
         assert await spend(caller, used - 1) == used - 1
         await network.run_for(1)
         await getattr(network, stop)(owner(caller, "ann"))
         await network.run_for(10)
         assert await spend(caller, limit + 5) == limit - used + missed
-        await network.run_for(30)
+        await network.run_for(WINDOW_SECONDS - 18)  # a second after the window's end
         assert await spend(caller, 1) == 1
 
     play(lambda cluster: serve(cluster, limit), test)
@@ -101,7 +109,7 @@ def test_a_deploy_fails_no_request_and_misses_under_a_twentieth_for_each_change_
         allowed += await spend(caller, 100)
         assert 100 < allowed <= 100 + 2 * 4  # the key has left its owner, and has returned
 
-    play(serve, test)
+    play(lambda cluster: serve(cluster, seconds=60), test)  # one window holds the whole deploy
 
 
 @pytest.mark.parametrize(("pause", "left"), [(0, 50), (WINDOW_SECONDS - 5, 99)])

@@ -8,11 +8,10 @@ import pytest
 
 import trio_gossip
 from tests.project.files import ROOT
-from tests.project.pages import DOCS, load
+from tests.project.pages import DOCS
+from tests.project.test_docs import counter_descriptions
 
 pytestmark = pytest.mark.long
-
-bounds = load("_ext", "bounds")
 
 ALERTS = re.findall(r"alert: (\w+)", (DOCS / "deploy/alerts.yaml").read_text("utf-8"))
 
@@ -26,28 +25,39 @@ def read_rows():
 
 
 @cache
-def member_texts():
-    """Return the strings in a member's code, without docstrings.
+def member_sources():
+    package = ROOT / "trio_gossip"
+    paths = [package / "cli/agent/agent.py"]
+    for path in package.rglob("[!.]*.py"):
+        if path.relative_to(package).parts[0] not in ("cli", "testing", "web"):
+            paths.append(path)
+    return [path.read_text("utf-8") for path in paths]
+
+
+@cache
+def strings_of(source):
+    """Return the strings in a module, without docstrings."""
+    nodes = list(ast.walk(ast.parse(source)))
+    docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
+    constants = [node for node in nodes if isinstance(node, ast.Constant)]
+    return "\n".join(str(node.value) for node in constants if node not in docstrings)
+
+
+def is_known_warning(text):
+    """Return whether a string in a member's code contains the text.
 
     Many warnings are put together far from the call that logs them, so all strings count.
     """
-    package = ROOT / "trio_gossip"
-    texts = []
-    for path in package.rglob("[!.]*.py"):
-        is_agent = path == package / "cli/agent/agent.py"
-        if path.relative_to(package).parts[0] in ("cli", "testing", "web") and not is_agent:
-            continue
-        nodes = list(ast.walk(ast.parse(path.read_text("utf-8"))))
-        docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
-        constants = [node for node in nodes if isinstance(node, ast.Constant)]
-        texts += [str(node.value) for node in constants if node not in docstrings]
-    return "\n".join(texts)
+    # Parsing is slow, so only the modules that have all the words are parsed, the shortest first.
+    words = re.findall(r"\w+", text)
+    candidates = [source for source in member_sources() if all(word in source for word in words)]
+    return any(text in strings_of(source) for source in sorted(candidates, key=len))
 
 
 def is_known_sign(prefix, name):
     """Return whether the code has a name of the third column. The text before it gives its kind."""
     if prefix == "[":
-        return name in bounds.counters()
+        return name in counter_descriptions()  # `make lint` compares them with the code
     if name.startswith("Gossip"):
         return name in ALERTS
     if name.startswith("statistics()."):
@@ -59,7 +69,7 @@ def unknown_names(warnings, signs):
     """Return the code spans of a row's warnings and signs that the code does not have."""
     quoted = re.findall(r"`(.+?)`", warnings)
     named = re.findall(r"(\[|)`(.+?)`", signs)
-    unknown = [text for text in quoted if text not in member_texts()]
+    unknown = [text for text in quoted if not is_known_warning(text)]
     return unknown + [name for prefix, name in named if not is_known_sign(prefix, name)]
 
 

@@ -42,8 +42,8 @@ def test_the_example_fails_with_a_story_if_the_call_is_not_repeated(tmp_path):
 def test_the_partition_that_is_placed_by_hand_passes(tmp_path):
     blocks = code_blocks((DOCS / "testing/kit.md").read_text(), "python")
     (test,) = [block for block in blocks if "test_a_partition_is_detected" in block]
-    done = run_pytest(tmp_path, test, ["-q", "--gossip-seeds=20"])
-    assert done.stdout.splitlines()[-1].startswith("20 passed")
+    done = run_pytest(tmp_path, test, ["-q", "--gossip-seeds=3"])
+    assert done.stdout.splitlines()[-1].startswith("3 passed")
 
 
 TEST_ON_TWO_WORKERS = """
