@@ -3,11 +3,7 @@
 import json
 import time
 
-import pytest
-
-from tests.needs import need
 from tests.system_programs import find_browser
-from tests.testing.page.browser import Browser
 from trio_gossip._control.page_token import PageToken
 
 PROGRAM = find_browser()
@@ -44,14 +40,6 @@ async def ask(app, path, *, headers=HERE):
     start, *rest = messages
     found = {name.decode(): value.decode() for name, value in start["headers"]}
     return start["status"], found, b"".join(part.get("body", b"") for part in rest).decode()
-
-
-@pytest.fixture
-def browser(tmp_path):
-    need("Chromium")
-    started = Browser(PROGRAM, tmp_path)
-    yield started
-    started.close()
 
 
 def shows(browser, text, selector="main"):

@@ -8,14 +8,12 @@ import pytest
 import trio
 
 from tests.project.files import ROOT
-from tests.web.live_page import browser, with_token
+from tests.web.live_page import with_token
 from tests.web.test_work import HERE, KEY, Page
 from trio_gossip import GossipError
 from trio_gossip._runtime.wall_clock import VIRTUAL_WALL
 from trio_gossip.web import serve_page
 from trio_gossip_transports import Keyring
-
-__all__ = ["browser"]  # a fixture
 
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
 

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from tests.drivers import driver_of
-from tests.web.live_page import ask, browser, shows, with_token
+from tests.web.live_page import ask, shows, with_token
 from trio_gossip import Config, ContactLost, Lagged, MessageReceived, serve_cluster
 from trio_gossip.web import serve_page
 from trio_gossip.web._app import Site
@@ -24,8 +24,6 @@ from trio_gossip.web._event_log import (
 from trio_gossip.web._event_records import timed_record
 from trio_gossip.web._event_stream import send_event_stream
 from trio_gossip_transports import MemoryNetwork
-
-__all__ = ["browser"]  # a fixture
 
 HALF = PAYLOAD_BYTES_KEPT // 2
 SMALL = SMALL_PAYLOAD_BYTES
@@ -155,7 +153,6 @@ async def test_the_page_shows_senders_and_sizes_and_keeps_a_join_in_view(browser
         assert events.count("lagged") == 1
 
     network = MemoryNetwork()
-    browser.requests = []
     async with trio.open_nursery() as nursery:
         a = await nursery.start(serve_cluster, Config.local(name="a"), network.transport("a"))
         b = await nursery.start(serve_cluster, Config.local(name="b"), network.transport("b"))

@@ -13,8 +13,7 @@ import trio
 from prometheus_client import generate_latest
 
 from tests.api.scraping import registered, samples
-from tests.testing.page.browser import Browser
-from tests.web.live_page import PROGRAM, ask, shows, with_token
+from tests.web.live_page import ask, shows, with_token
 from trio_gossip import JobFailedError, open_member
 from trio_gossip.web import serve_page
 from trio_gossip.web._app import Site
@@ -98,51 +97,44 @@ async def test_a_member_without_jobs_reports_the_jobs_of_other_members(gossip_ne
 
 @pytest.mark.long
 @pytest.mark.sockets
-@pytest.mark.needs("Chromium")
 async def test_the_page_follows_jobs_and_shows_their_keys_and_errors_as_text(
-    gossip_network, tmp_path, monkeypatch
+    gossip_network, browser
 ):
     async def shown(text, selector):
         await trio.to_thread.run_sync(shows, browser, text, selector)
 
-    monkeypatch.setenv("TZ", "Asia/Colombo")
-    browser = Browser(PROGRAM, tmp_path)
-    try:
-        async with gossip_network.clusters("a") as (a,), serve_page(a, HERE) as page:
-            async with trio.open_nursery() as nursery:
-                a.add_cron("nightly", "0 3 * * *", fails_the_second_time(), tz="Asia/Tokyo")
-                removed = a.add_every("removed", 1, trio.lowlevel.checkpoint)
-                await with_a_job_in_each_state(gossip_network, nursery, a)
-                removed.remove()
+    browser.call("Emulation.setTimezoneOverride", timezoneId="Asia/Colombo")
+    async with gossip_network.clusters("a") as (a,), serve_page(a, HERE) as page:
+        async with trio.open_nursery() as nursery:
+            a.add_cron("nightly", "0 3 * * *", fails_the_second_time(), tz="Asia/Tokyo")
+            removed = a.add_every("removed", 1, trio.lowlevel.checkpoint)
+            await with_a_job_in_each_state(gossip_network, nursery, a)
+            removed.remove()
+            await a.trigger_job("nightly")
+            with pytest.raises(JobFailedError):
                 await a.trigger_job("nightly")
-                with pytest.raises(JobFailedError):
-                    await a.trigger_job("nightly")
-                await gossip_network.run_for(15)
-                clock = trio.lowlevel.current_clock()
-                clock.autojump_threshold, clock.rate = float("inf"), 1.0  # the browser is real
-                await trio.to_thread.run_sync(browser.visit, with_token(page))
-                counts = (
-                    "1 waiting, 1 running, 1 scheduled, 1 done, 1 unoffered, 1 overdue, 1 failing"
-                )
-                await shown(counts, "#job-counts")
-                await shown("At 03:00 every day (Asia/Tokyo)", "#job-rows")
-                await shown(f"last error: ValueError: {MARKUP}", "#job-rows")
-                await shown("last success: ", "#job-rows")
-                text = browser.value("document.getElementById('job-rows').innerText")
-                assert text.count(MARKUP) == 2
-                times = re.findall(r"\d:\d\d:\d\d([^(\n]*)", text)
-                assert {"GMT+5:30" in each for each in times} == {True}
-                for width in (1280, 900, 360):
-                    screen = {"width": width, "height": 800, "deviceScaleFactor": 1}
-                    browser.call("Emulation.setDeviceMetricsOverride", mobile=False, **screen)
-                    assert browser.box("#jobs table")["right"] < browser.box("#jobs")["right"]
-                    assert browser.box(".moment small")["height"] < 20, "a time must not wrap"
-                assert browser.value("document.images.length") == 0
-                nursery.cancel_scope.cancel()
-            await a.run_while_owner("later", shown, "later", "#job-rows")
-            assert browser.problems == []
-    finally:
-        browser.close()
+            await gossip_network.run_for(15)
+            clock = trio.lowlevel.current_clock()
+            clock.autojump_threshold, clock.rate = float("inf"), 1.0  # the browser is real
+            await trio.to_thread.run_sync(browser.visit, with_token(page))
+            counts = "1 waiting, 1 running, 1 scheduled, 1 done, 1 unoffered, 1 overdue, 1 failing"
+            await shown(counts, "#job-counts")
+            await shown("At 03:00 every day (Asia/Tokyo)", "#job-rows")
+            await shown(f"last error: ValueError: {MARKUP}", "#job-rows")
+            await shown("last success: ", "#job-rows")
+            text = browser.value("document.getElementById('job-rows').innerText")
+            assert text.count(MARKUP) == 2
+            times = re.findall(r"\d:\d\d:\d\d([^(\n]*)", text)
+            assert {"GMT+5:30" in each for each in times} == {True}
+            for width in (1280, 900, 360):
+                screen = {"width": width, "height": 800, "deviceScaleFactor": 1}
+                browser.call("Emulation.setDeviceMetricsOverride", mobile=False, **screen)
+                assert browser.box("#jobs table")["right"] < browser.box("#jobs")["right"]
+                assert browser.box(".moment small")["height"] < 20, "a time must not wrap"
+            assert browser.value("document.images.length") == 0
+            nursery.cancel_scope.cancel()
+        await a.run_while_owner("later", shown, "later", "#job-rows")
+        assert browser.problems == []
 
 
 @pytest.mark.long

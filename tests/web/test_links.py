@@ -14,14 +14,12 @@ from tests.cli.processes import refusal, run
 from tests.needs import need
 from tests.own_network import can_have_own_network, enter_own_network
 from tests.testing.page.browser import Browser
-from tests.web.live_page import HERE, PROGRAM, TOKEN, ask, browser, shows
+from tests.web.live_page import HERE, PROGRAM, TOKEN, ask, shows
 from trio_gossip import open_member
 from trio_gossip._control.page_token import VARIABLE, PageToken
 from trio_gossip.web import serve_page
 from trio_gossip.web._app import Site
 from trio_gossip.web._auth import AccessGuard
-
-__all__ = ["browser"]  # a fixture
 
 ANY_PORT = "127.0.0.1:0"
 AWKWARD = "a&b#c%41d+e f/пароль?=;0123"

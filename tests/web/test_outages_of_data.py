@@ -4,15 +4,13 @@ import pytest
 import trio
 
 from tests.api.typed.backends import get as result_of
-from tests.web.live_page import ask, browser
+from tests.web.live_page import ask
 from tests.web.test_work import MARKUP, get, open_page
 from trio_gossip import AnswerError, Call, Topic
 from trio_gossip._api.status import read_status
 from trio_gossip.metrics import TOPIC_SERIES_MAX
 from trio_gossip.web._app import Site
 from trio_gossip.web._reports import TOPICS_LISTED
-
-__all__ = ["browser"]  # a fixture
 
 pytestmark = pytest.mark.long
 

@@ -11,7 +11,7 @@ from tests.cli.processes import PATIENCE, agent, run
 from tests.compatibility.versions import CURRENT
 from tests.drivers import driver_of
 from tests.kernel import HAS_IPV6
-from tests.web.live_page import TOKEN, ask, browser, shows, with_token
+from tests.web.live_page import TOKEN, ask, shows, with_token
 from trio_gossip import Config, ContactLost, open_member, serve_cluster
 from trio_gossip._control.page_token import PageToken
 from trio_gossip._model.addresses import Address
@@ -21,8 +21,6 @@ from trio_gossip.web._app import STREAMS_MAX, Site
 from trio_gossip.web._auth import AccessGuard
 from trio_gossip.web._serve import Web
 from trio_gossip_transports import MemoryNetwork
-
-__all__ = ["browser"]  # a fixture
 
 
 @pytest.mark.long

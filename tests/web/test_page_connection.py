@@ -7,10 +7,8 @@ import pytest
 import trio
 
 from tests.cli.processes import agent
-from tests.web.live_page import browser, shows, with_token
+from tests.web.live_page import shows, with_token
 from tests.web.test_work import open_page
-
-__all__ = ["browser"]  # a fixture
 
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
 

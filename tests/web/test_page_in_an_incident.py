@@ -2,14 +2,12 @@
 
 import pytest
 
-from tests.web.live_page import TOKEN, browser
+from tests.web.live_page import TOKEN
 from tests.web.test_work import MARKUP, open_page
 from trio_gossip import GossipError
 from trio_gossip._control.page_token import PageToken
 from trio_gossip.web._app import Site
 from trio_gossip.web._auth import AccessGuard
-
-__all__ = ["browser"]  # a fixture
 
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
 

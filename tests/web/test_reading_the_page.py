@@ -4,13 +4,10 @@ import pytest
 import trio
 
 from tests.compatibility.versions import CURRENT
-from tests.web.live_page import browser
 from tests.web.test_page_in_an_incident import button_of, search
 from tests.web.test_work import MARKUP, open_page
 from trio_gossip import JobFailedError
 from trio_gossip._util.attachments import attach, reference_to
-
-__all__ = ["browser"]  # a fixture
 
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
 

@@ -10,15 +10,13 @@ import yaml
 
 from tests.drivers import driver_of
 from tests.project.files import ROOT
-from tests.web.live_page import browser, with_token
+from tests.web.live_page import with_token
 from tests.web.test_work import HERE, Page, open_page
 from trio_gossip import open_member
 from trio_gossip._api.status import read_status
 from trio_gossip.web import _app, serve_page
 from trio_gossip.web._reports import certificate_seconds_left
 from trio_gossip.web._rises import COUNTERS, RISES_KEPT, SAMPLE_SECONDS, Rises
-
-__all__ = ["browser"]  # a fixture
 
 SCRIPT = _app._STATIC["/live.js"].text
 (GROUP,) = yaml.safe_load((ROOT / "docs/deploy/alerts.yaml").read_text("utf-8"))["groups"]

@@ -8,8 +8,8 @@ from contextlib import AsyncExitStack
 import pytest
 import trio
 
-from tests.cli.processes import PATIENCE, agent, refusal, run, run_python, run_to_end
-from tests.web.live_page import HERE, TOKEN, ask, browser, shows
+from tests.cli.processes import PATIENCE, agent, refusal, run, run_python
+from tests.web.live_page import HERE, TOKEN, ask, shows
 from tests.web.workers import attach, worker
 from trio_gossip import ConfigError, open_member
 from trio_gossip._control import locations
@@ -19,8 +19,6 @@ from trio_gossip.web import serve_page
 from trio_gossip.web._app import Site
 from trio_gossip.web._auth import AccessGuard
 from trio_gossip.web._serve import Web
-
-__all__ = ["browser"]  # a fixture
 
 
 @pytest.fixture
@@ -211,7 +209,7 @@ async def test_a_page_takes_the_older_key_that_returns_unless_it_is_another_user
 @pytest.mark.long
 @pytest.mark.sockets
 async def test_the_printed_token_opens_an_agents_page_in_a_browser(browser):
-    token = run_to_end("token").stdout.strip()
+    token = printed_token()
     options = ("--no-control", "--http", "127.0.0.1:0", "--log-level", "debug")
     async with agent("a", *options) as (a, _):
         page = json.loads(a.lines[0])["http"]

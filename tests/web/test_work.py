@@ -8,7 +8,7 @@ import trio
 
 from tests.bootstrap.options import tls
 from tests.drivers import driver_of
-from tests.web.live_page import ask, browser, shows, with_token  # noqa: F401 - browser is a fixture
+from tests.web.live_page import ask, shows, with_token
 from trio_gossip import GossipError, QuestionRefusedError, open_member
 from trio_gossip.web import serve_page
 from trio_gossip.web._app import Site
@@ -130,7 +130,7 @@ async def open_page(driver, cluster):
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_the_page_names_a_silent_host_and_shows_a_lapse_once(gossip_network, browser):  # noqa: F811 - the imported fixture
+async def test_the_page_names_a_silent_host_and_shows_a_lapse_once(gossip_network, browser):
     async with gossip_network.clusters("a", "b", "c", quorum="a b c") as (a, _, _):
         await gossip_network.crash("c")
         await gossip_network.run_for(10)
@@ -146,7 +146,7 @@ async def test_the_page_names_a_silent_host_and_shows_a_lapse_once(gossip_networ
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_the_page_says_how_to_end_a_wait_for_silent_hosts(gossip_network, browser):  # noqa: F811 - the imported fixture
+async def test_the_page_says_how_to_end_a_wait_for_silent_hosts(gossip_network, browser):
     async with gossip_network.clusters(*"abcde") as members:
         for member in members:
             member.add_singleton("report", trio.sleep_forever)
@@ -160,7 +160,7 @@ async def test_the_page_says_how_to_end_a_wait_for_silent_hosts(gossip_network, 
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_the_page_names_a_peer_without_the_quorum(gossip_network, browser):  # noqa: F811 - the imported fixture
+async def test_the_page_names_a_peer_without_the_quorum(gossip_network, browser):
     async with gossip_network.cluster("a", quorum="a") as a, gossip_network.cluster("b") as b:
         await b.join([a.local.address])
         await gossip_network.run_for(10)
@@ -172,7 +172,7 @@ async def test_the_page_names_a_peer_without_the_quorum(gossip_network, browser)
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_the_top_of_the_page_names_the_one_handler_that_fails(gossip_network, browser):  # noqa: F811 - the imported fixture
+async def test_the_top_of_the_page_names_the_one_handler_that_fails(gossip_network, browser):
     async def divide(number):
         return 1 / number
 
@@ -202,9 +202,7 @@ async def test_the_top_of_the_page_names_the_one_handler_that_fails(gossip_netwo
 @pytest.mark.long
 @pytest.mark.sockets
 async def test_cards_appear_with_their_content_and_report_their_problems(
-    gossip_network,
-    browser,  # noqa: F811 - the imported fixture
-    monkeypatch,
+    gossip_network, browser, monkeypatch
 ):
     async def fail():
         raise ValueError
@@ -241,9 +239,7 @@ async def test_cards_appear_with_their_content_and_report_their_problems(
 @pytest.mark.long
 @pytest.mark.sockets
 async def test_the_page_names_a_worker_for_as_long_as_it_gives_no_figures(
-    gossip_network,
-    browser,  # noqa: F811 - the imported fixture
-    monkeypatch,
+    gossip_network, browser, monkeypatch
 ):
     replies = {Identity("", MARKUP): b""}
 
@@ -264,7 +260,7 @@ async def test_the_page_names_a_worker_for_as_long_as_it_gives_no_figures(
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_a_name_with_nothing_but_refusals_stands_out(gossip_network, browser):  # noqa: F811 - the imported fixture
+async def test_a_name_with_nothing_but_refusals_stands_out(gossip_network, browser):
     async def answer(question):
         return b""
 
@@ -280,7 +276,7 @@ async def test_a_name_with_nothing_but_refusals_stands_out(gossip_network, brows
 
 @pytest.mark.long
 @pytest.mark.sockets
-async def test_the_page_shows_a_handler_that_hangs(gossip_network, browser):  # noqa: F811 - the imported fixture
+async def test_the_page_shows_a_handler_that_hangs(gossip_network, browser):
     async def hang(question):
         await trio.sleep_forever()
 

@@ -56,6 +56,7 @@ async def wait_for(http, expected):
                         return
             except (OSError, ValueError, trio.BrokenResourceError):  # nobody serves at the moment
                 pass
+            await trio.sleep(0.05)
 
 
 def request_of(claim, token=TOKEN):
