@@ -31,6 +31,8 @@ JOBS = [
 ]
 
 if __name__ == "__main__":
+    import trio_gossip._api.blocking.start  # noqa: F401 - or each job would import it
+
     for number in range(int(sys.argv[1])):
         if not (pid := os.fork()):
             JOBS[number % len(JOBS)](number)

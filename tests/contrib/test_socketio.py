@@ -68,7 +68,7 @@ def test_an_older_version_is_refused_at_import(version, monkeypatch):
 def test_both_managers_work_with_the_lowest_version(lowest_socketio):
     path = os.pathsep.join([str(lowest_socketio), *sys.path])
     files = ["tests/contrib/test_socketio.py", "tests/contrib/test_lending.py"]
-    chosen = "not lowest_version and not of_a_release and not Channels"
+    chosen = "not lowest_version and not previous_release and not Channels"
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "-k", chosen, *files]
     environment = os.environ | {"PYTHONPATH": path}
     subprocess.run(command, cwd=ROOT, env=environment, check=True, timeout=600)

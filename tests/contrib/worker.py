@@ -30,14 +30,20 @@ class Worker:
     def __init__(self, side, *, code=ROOT, **options):
         # Imported here, because the child runs this file too, and a release has no `tests`.
         from tests.compatibility.versions import importing_from
+        from tests.process.forked import Forked
 
-        self._process = subprocess.Popen(
-            [sys.executable, __file__, side, repr(options)],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            text=True,
-            env=os.environ | importing_from(code),
-        )
+        if code == ROOT:
+            imports = f"import runpy, trio_gossip._api.blocking.start, trio_gossip.contrib.{side}"
+            run = f"runpy.run_path({__file__!r}, run_name='__main__')"
+            self._process = Forked(imports, run, side, repr(options))
+        else:
+            self._process = subprocess.Popen(
+                [sys.executable, __file__, side, repr(options)],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                text=True,
+                env=os.environ | importing_from(code),
+            )
 
     def begin(self, calls):
         print(repr(calls), file=self._process.stdin, flush=True)
