@@ -10,7 +10,7 @@ from tests.project.tutorial import app_after
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
-WORKERS = 3
+WORKERS = 2
 URL = "http://127.0.0.1:8000/flags"
 
 REPORT = """
@@ -51,6 +51,7 @@ def test_flags_survive_sighup_a_full_restart_and_sigkill_of_all_workers(tmp_path
         pytest.importorskip(package)
     with Terminal(tmp_path) as terminal:
         terminal.save("app.py", app_after(1) + REPORT)
+        terminal.save("gunicorn.conf.py", "import fastapi")  # once, and not in each worker
         server = start(terminal)
         expect_workers(server, "")
 

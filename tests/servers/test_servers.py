@@ -120,6 +120,7 @@ class Server:
             except (URLError, ConnectionError):
                 if time.monotonic() > deadline:
                     raise
+                time.sleep(0.05)
 
     def names(self):
         return {member.name for member in self.watcher.members()} - {"watcher"}
@@ -144,6 +145,7 @@ class Server:
             while name in self.names():
                 os.utime(path, (0, path.stat().st_mtime + 1))
                 self.watcher.ping(name)
+                time.sleep(0.05)
         return name
 
     def read_event(self):
