@@ -3,19 +3,34 @@
 The list has a row for each file, or with ``--costs=test`` for each test function, the dearest
 first. A fixture counts for the test that creates it or ends it.
 
-A child process counts once it has been waited for, so the workers of a killed server are missing.
+The children include all descendants, except orphans, such as the workers of a killed server.
 Waiting is the time that is left, and includes the time in which a child stands in line for a core.
 """
 
+import os
 import resource
 import time
 from collections import defaultdict
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
 ROWS = 40
+
+
+def _seconds_of_descendants(process):
+    """Return the CPU time of the descendants that nobody has waited for, such as a fork server."""
+    seconds = 0.0
+    for thread in Path(f"/proc/{process}/task").iterdir():
+        with suppress(FileNotFoundError, ProcessLookupError):  # it has ended meanwhile
+            for child in (thread / "children").read_text().split():
+                _, _, fields = Path(f"/proc/{child}/stat").read_text().rpartition(")")
+                ticks = fields.split()[11:15]  # utime, stime, cutime and cstime
+                seconds += sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
+                seconds += _seconds_of_descendants(child)
+    return seconds
 
 
 class Reading(NamedTuple):
@@ -34,7 +49,7 @@ class Reading(NamedTuple):
         return cls(
             wall=time.perf_counter(),
             own=time.process_time(),
-            children=children.ru_utime + children.ru_stime,
+            children=children.ru_utime + children.ru_stime + _seconds_of_descendants("self"),
             in_line=int(nanoseconds_in_line) / 1e9,
         )
 

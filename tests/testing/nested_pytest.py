@@ -1,12 +1,14 @@
-"""Runs of pytest in a sample project, which start in half the usual time.
+"""Runs of pytest in a sample project, without the time that its imports take.
 
-Each run is a subprocess. An in-process run would unload the modules that it imports, and they
-would later be imported a second time.
+Each run is a forked process. An in-process run would unload the modules that it imports, and
+they would later be imported a second time.
 """
 
 import os
 
 import pytest
+
+from tests.process.forked import Forked
 
 PLUGINS = {
     "trio": "pytest_trio.plugin",
@@ -26,6 +28,18 @@ atexit.register(gc.freeze)
 # pytest-trio would import it, although no sample project uses it.
 sys.modules["hypothesis"] = None
 """
+"""A plugin, so that it also reaches the processes that a run starts."""
+
+IMPORTS = f"""{QUICK_START}
+import os, pytest, trio_gossip._bootstrap.member, trio_gossip.testing.kit.on_asyncio
+"""
+
+MAIN = """
+os.dup2(os.open(sys.argv.pop(1), os.O_WRONLY | os.O_CREAT | os.O_TRUNC), 1)
+sys.path[1:1] = os.environ["PYTHONPATH"].split(os.pathsep)
+sys.exit(pytest.main())
+"""
+"""The first argument is the file for the output, which would not fit into a pipe."""
 
 
 def run_pytest(pytester, *options, plugins="trio", timeout=None):
@@ -34,9 +48,18 @@ def run_pytest(pytester, *options, plugins="trio", timeout=None):
     for module in modules:
         pytest.importorskip(module, reason="needs the dependency group 'servers'")
     names = ["quick_start", "no:cacheprovider", "trio_gossip.testing.plugin", *modules]
-    loaded = [f"-p{name}" for name in names]
+    arguments = [pytester.path / "stdout", f"--basetemp={pytester.path / 'temporary'}"]
+    arguments += [f"-p{name}" for name in names]
     pytester.makepyfile(quick_start=QUICK_START)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
-        patch.setenv("PYTHONPATH", str(pytester.path), prepend=os.pathsep)
-        return pytester.runpytest_subprocess(*loaded, *options, timeout=timeout)
+    folders = filter(None, [str(pytester.path), os.environ.get("PYTHONPATH")])
+    variables = {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTHONPATH": os.pathsep.join(folders)}
+    with (
+        open(pytester.path / "stderr", "w") as stderr,
+        Forked(
+            IMPORTS, MAIN, *arguments, *options, stderr=stderr.fileno(), env=os.environ | variables
+        ) as process,
+    ):
+        status = process.wait(timeout)
+    output, errors = ((pytester.path / name).read_text() for name in ("stdout", "stderr"))
+    print(output, errors)  # for the report of a failed test
+    return pytest.RunResult(status, output.splitlines(), errors.splitlines(), duration=0)
