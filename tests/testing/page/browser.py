@@ -23,11 +23,18 @@ TRAMPOLINE = (
     "import os, sys; read, write = int(sys.argv[1]), int(sys.argv[2]);"
     "os.dup2(read, 3); os.dup2(write, 4); os.execv(sys.argv[3], sys.argv[3:])"
 )
+UNUSED_FEATURES = (
+    "SpareRendererForSitePerProcess",
+    *("PreloadTopChromeWebUI", "WebUIOmniboxPopup", "WebUIOmniboxAimPopup"),
+)
+"""Each makes the browser start a process: for a spare tab, or for one of its own menus."""
+
 OPTIONS = (
     *("--headless=new", "--remote-debugging-pipe", "--no-first-run", "--disable-gpu"),
     # Keep all traffic local. The sandbox is not available when running as root.
     *("--no-sandbox", "--disable-dev-shm-usage", "--disable-background-networking"),
     *("--disable-extensions", "--disable-sync", "--mute-audio", "--window-size=1280,800"),
+    f"--disable-features={','.join(UNUSED_FEATURES)}",
 )
 
 
