@@ -27,7 +27,7 @@ def pytest_configure(config):
         config.pluginmanager.register(Watchdog())
     else:
         config.option.maxworkerrestart = "0"  # a replacement would have the files of another number
-        config.pluginmanager.register(Progress())
+        config.pluginmanager.register(Totals())
 
 
 def pytest_xdist_make_scheduler(config, log):
@@ -57,8 +57,8 @@ class OwnFiles:
         items[:] = [item for item in items if self._is_own(item.path)]
 
 
-class Progress:
-    """A plugin that gives pytest the number of all tests. xdist passes on only one worker's."""
+class Totals:
+    """A plugin that corrects pytest's totals. xdist counts as if all workers had the same tests."""
 
     def __init__(self):
         self._session = None
@@ -72,6 +72,11 @@ class Progress:
 
     def pytest_runtest_logstart(self):
         self._session.testscollected = self._total
+
+    def pytest_testnodedown(self, error):
+        """Fail the run even if the worker has died while it collected, with no test to blame."""
+        if error:
+            self._session.testsfailed += 1
 
 
 class Watchdog:

@@ -55,6 +55,11 @@ def test_each_test_runs_once_whether_its_file_is_named_or_found(run, tmp_path):
     assert len(runs) == len(set(runs)) == 16
 
 
+def test_a_worker_that_dies_while_it_collects_fails_the_run(run):
+    done = run(dict.fromkeys(FILES, NOTES_ITS_RUN) | {"test_dies.py": "import os; os._exit(1)"})
+    assert done.returncode == pytest.ExitCode.TESTS_FAILED
+
+
 def test_a_hung_test_fails_the_run_with_its_traceback_also_after_a_failure(run):
     done = run({"test_hang.py": FAILS_AND_HANGS})
     assert done.returncode == 1
