@@ -337,15 +337,15 @@ def check(bench):
     assert policy._private_count == sum(each.private for each in parts.claims.suspicions.values())
 
 
-def play_until_alone(played, **changes):
+def play_until_alone(played, *, within, **changes):
     bench = Bench(reap_time=5.0, gossip_to_dead_time=1.0, **FAST, **changes)
     bench.know("x", "y", "a", "b", "c")
     for step in played:
         play(bench, *step)
         check(bench)
-    end = bench.now + 300.0
+    end = bench.now + within
     while len(bench.engine.members()) > 1:
-        assert bench.now < end, "silent members remain after five minutes"
+        assert bench.now < end, f"silent members remain after {within} seconds"
         bench.wait(10.0)
         check(bench)
 
@@ -355,7 +355,7 @@ def play_until_alone(played, **changes):
 @settings(max_examples=150, deadline=None)
 def test_every_suspicion_keeps_its_timer_and_ends_under_arbitrary_input(played, seed):
     # A member without any response has the worst health score, which stretches all its timers.
-    play_until_alone(played, seed=seed, awareness_max=3, max_factor=2.0)
+    play_until_alone(played, within=110, seed=seed, awareness_max=3, max_factor=2.0)
 
 
 @pytest.mark.long
@@ -367,4 +367,4 @@ def test_every_suspicion_ends_in_a_member_that_is_cut_off_after_a_stall():
         ("stall", 2.0, None),
         ("receive", "a", ("ack", 0)),
     ]
-    play_until_alone(played, seed=0)
+    play_until_alone(played, within=300, seed=0)
