@@ -203,8 +203,9 @@ async def test_cut_off_lasts_until_all_failed_members_are_forgotten(
         assert trouble_kind(a) == "cut off"
         for name in names[1:]:
             await gossip_network.crash(name)
-        while len(a.members(all=True)) > 1:  # until all are reaped
-            await gossip_network.run_for(10)
+        with trio.fail_after(3600):
+            while len(a.members(all=True)) > 1:  # until all are reaped
+                await gossip_network.run_for(10)
         await gossip_network.run_for(SEARCH_SECONDS)
         assert trouble_kind(a) == "cut off"
         for name in names[1:]:
