@@ -253,7 +253,7 @@ def test_on_trio_a_call_that_arrives_with_its_withdrawal_starts_only_if_it_is_bu
             b.answers(name, limit=1)(handler)
             await a.ask("b", name)  # connect
             begun.clear()
-            with network.pause("b"):
+            with network.cut("a", "b"):  # it holds both frames, and then delivers them together
                 with anyio.move_on_after(0.2):
                     await a.ask("b", name, b"withdrawn")
                 await anyio.sleep(0.2)
