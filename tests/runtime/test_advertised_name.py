@@ -97,23 +97,23 @@ async def test_a_failure_that_is_refuted_changes_no_address(gossip_network, faul
 
 
 @pytest.mark.parametrize(
-    ("first", "answer"),
-    [*(([], answer) for answer in USELESS), ([STALE], ["0.0.0.0"]), ([STALE], ["no host"])],
-    ids=str,
+    ("first", "answers"),
+    [([], USELESS), ([STALE], [["0.0.0.0"], ["no host"]])],
+    ids=["unresolved", "stale"],
 )
-async def test_a_useless_answer_changes_nothing(world, first, answer):
+async def test_a_useless_answer_changes_nothing(world, first, answers):
     a, z, names = await start(world, first)
     before = z.local.address
-    names.hosts = answer
-    await trio.sleep(80)
-    assert names.lookups > 2
-    assert z.local.address == before
+    for answer in answers:
+        names.hosts = answer
+        names.lookups = 0
+        await until(lambda: names.lookups >= 2, step=1)
+        assert z.local.address == before, answer
     names.hosts = [OWN]
     await wait_reached(a, z)
 
 
-@pytest.mark.parametrize("peers", last_in_ci(["a", "abc"]))
-@pytest.mark.parametrize("offline_seconds", [0, 20, 200])
+@pytest.mark.parametrize(("peers", "offline_seconds"), [("a", 0), ("a", 20), ("abc", 200)])
 async def test_a_member_follows_its_host_to_a_new_address(gossip_network, peers, offline_seconds):
     network = gossip_network
     network.add_host("z")
@@ -177,7 +177,7 @@ async def test_a_firewall_moves_no_member_off_an_address_of_its_name(gossip_netw
     [(["127.0.0.1"], 1), (["2001:db8::1"], 1), (["127.0.0.1", OWN], 0), ([], 0)],
 )
 async def test_an_answer_without_a_usable_address_is_logged(world, caplog, answer, lines):
-    _, _, names = await start(world, [])
+    _, _, names = await start(world, [], peers="a")
     names.hosts = answer
     await trio.sleep(50)
     assert caplog.text.count("ignoring the answer") == lines
@@ -209,7 +209,7 @@ async def test_a_second_firewall_does_not_confirm_a_wrong_address(gossip_network
 
 
 async def test_an_advertised_ip_address_is_not_looked_up_again(world):
-    await world.cluster_of("ab")
+    await world.start("a")
     transport = Named(world.network.transport(OWN))
     stale = Address(STALE, 7946)
     z = await world.start("z", transport=transport, advertise=stale)

@@ -179,7 +179,8 @@ async def test_a_failed_seed_is_retried_only_with_remember_true(world, remember)
     with pytest.raises(JoinError):
         await a.join([seed_of("b")], remember=remember)
     b = await world.start("b")
-    await trio.sleep(6 * a.config.rejoin_interval)
+    with trio.move_on_after(6 * a.config.rejoin_interval):
+        await b.wait_member("a")
     assert names_of(b) == (["a", "b"] if remember else ["b"])
 
 

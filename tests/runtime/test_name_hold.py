@@ -47,7 +47,7 @@ def test_loser_is_ready_only_after_the_holder_has_gone(ending):
             holder = members["a"].member("web").address.host
             loser = members["y" if holder == "x" else "x"]
             members["a"].expiring("revoked", ttl=3600).set_json("token", True)
-            for _ in range(60):
+            for _ in range(int(loser.config.job_patience)):
                 await trio.sleep(1)
                 assert members[holder].is_ready
                 assert not loser.is_ready
@@ -174,7 +174,7 @@ def test_twins_that_both_lost_say_so_until_one_stops(ending, caplog):
             assert members["a"].member("web").address != members["b"].member("web").address
             for seed in "ab":
                 members[seed].expiring("revoked", ttl=3600).set_json(seed, True)
-            await trio.sleep(60)
+            await trio.sleep(members["x"].config.job_patience)
             for twin, other in ("xy", "yx"):
                 assert not members[twin].is_ready
                 kind, advice = members[twin].trouble()

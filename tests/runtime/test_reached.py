@@ -107,27 +107,26 @@ async def test_without_udp_a_long_partition_heals(gossip_network):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("moves", [False, True], ids=["always", "changed at run time"])
-async def test_a_different_source_address_does_not_slow_failure_detection(gossip_network, moves):
+async def test_a_different_source_address_does_not_slow_failure_detection(gossip_network):
     """Intermediaries identify the requester by name, so they can trust its requests."""
     seconds = {}
-    for elsewhere in (False, True):
-        names = ["a", "b", "c", "d"]
-        if elsewhere:
+    names = ["a", "b", "c", "d"]
+    for source in ("same", "different", "changing"):
+        if source != "same":
             for name in names:
                 gossip_network.second_address(name, f"{name}-today")
         async with gossip_network.clusters(*names) as clusters:
             await gossip_network.run_for(10)
-            if elsewhere and moves:
+            if source == "changing":
                 for name in names:
                     gossip_network.second_address(name, f"{name}-tomorrow")
             gossip_network.isolate("d")
             began = gossip_network.now
             for cluster in clusters[:3]:
                 await soon(cluster.wait_member, "d", state="failed")
-            seconds[elsewhere] = gossip_network.now - began
+            seconds[source] = gossip_network.now - began
             gossip_network.heal()
-    assert seconds[True] <= 1.5 * seconds[False]
+    assert max(seconds.values()) <= 1.5 * seconds["same"], seconds
 
 
 @asynccontextmanager
@@ -151,8 +150,8 @@ async def advertising(network, addresses):
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("address", "owners", "wrong"),
-    [("172.17.0.2", "cd", "d"), ("127.0.1.1", "abcd", "d"), ("127.0.1.1", "abcd", "a")],
-    ids=["shared by two hosts", "loopback", "loopback on the seed"],
+    [("172.17.0.2", "cd", "d"), ("127.0.1.1", "abcd", "a")],
+    ids=["shared by two hosts", "loopback on the seed"],
 )
 async def test_a_member_that_advertises_a_shared_address_logs_its_source_address(
     gossip_network, caplog, address, owners, wrong

@@ -29,6 +29,7 @@ async def slow_down(network, lines, mbit):
 @asynccontextmanager
 async def holders(network, monkeypatch, mbit, **settings):
     """Run ``a`` and ``b`` with the same keys, and yield the lines once they have become slow."""
+    monkeypatch.setattr("tests.slow_lines.SEGMENT_SECONDS", 0.25)
     lines = slow_lines(monkeypatch)
     async with network.clusters("a", "b", **settings) as (a, _):
         fill(a, KEYS, VALUE_BYTES)

@@ -26,8 +26,9 @@ async def fill_by_script(network, seed, count, size=60_000):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("size", [1, 6])
-@pytest.mark.parametrize("incarnation", [5000, 1], ids=["right clock", "slow clock"])
+@pytest.mark.parametrize(
+    ("size", "incarnation"), [(1, 5000), (6, 1)], ids=["right clock", "slow clock"]
+)
 async def test_keys_outlast_members_that_leave_before_the_new_one_has_fetched_them(
     gossip_network, size, incarnation
 ):

@@ -132,8 +132,9 @@ async def test_writes_made_just_before_a_leave_reach_the_other_members(
     for number in range(count):
         last.shared.set(str(number), bytes(size))
     assert await leave_and_end(gossip_network, last) < 1
-    await trio.sleep(15)
-    assert [len(each.shared.items()) for each in others] == [count, count]
+    with trio.fail_after(15):
+        while [len(each.shared.items()) for each in others] != [count, count]:
+            await trio.sleep(1)
 
 
 @pytest.mark.long

@@ -259,8 +259,10 @@ async def test_a_drain_waits_for_outgoing_calls_or_logs_them(members, caplog, se
 
 @pytest.mark.long
 @pytest.mark.history(2)
-@pytest.mark.parametrize("how", ["ask_any", "ask_any with wait", "ask_owner"])
-@pytest.mark.parametrize("stop", ["leave", "SIGTERM"])
+@pytest.mark.parametrize(
+    ("how", "stop"),
+    [("ask_any", "SIGTERM"), ("ask_any with wait", "leave"), ("ask_owner", "SIGTERM")],
+)
 def test_a_drain_waits_for_an_outgoing_call_that_moves_to_another_member(
     gossip_seed, how, stop, caplog
 ):

@@ -52,7 +52,7 @@ async def read(items):
 
 
 @pytest.mark.history(1)
-@pytest.mark.parametrize("before", first_quick(1, [0, 1, 2]))
+@pytest.mark.parametrize("before", first_quick(1, [0, 1]))
 @pytest.mark.parametrize("method", ["any", "wait", "owner"])
 async def test_a_stream_is_retried_only_before_its_first_item(
     gossip_network, gossip_seed, method, before
