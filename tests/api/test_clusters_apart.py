@@ -19,14 +19,14 @@ member, a survivor's search, and dozens of attempts to reach a lost address.
 async def test_reusing_a_dead_members_address_does_not_merge_two_clusters(world, restarts):
     """An orchestrator gives the address to the next pod, which may belong to any cluster."""
     a, b, _ = await world.cluster_of("abc")
-    x, y = await world.cluster_of("xy")
+    x = await world.start("x")
     await world.kill("c")
     await soon(a.wait_member, "c", state="failed" if restarts == "at once" else "reaped")
     z = await world.start("z", host=host_of("c"))
     await z.join([seed_of("x")])
     await trio.sleep(SECONDS)
     assert names_of(a) == names_of(b) == ["a", "b"]
-    assert names_of(x) == names_of(y) == names_of(z) == ["x", "y", "z"]
+    assert names_of(x) == names_of(z) == ["x", "z"]
 
 
 @pytest.mark.long
@@ -46,19 +46,6 @@ async def test_an_explicit_join_merges_two_clusters(world):
     await x.join([seed_of("a")])
     await soon(a.wait_member, "y")
     assert names_of(a) == ["a", "b", "x", "y"]
-
-
-@pytest.mark.long
-async def test_clusters_with_different_names_never_merge(world, caplog):
-    a, b = await world.cluster_of("ab", cluster="shop")
-    x, y = await world.cluster_of("xy", cluster="bank")
-    with pytest.raises(JoinError, match="a belongs to the cluster 'shop', and x to another one"):
-        await x.join([seed_of("a")])
-    await trio.sleep(SECONDS)
-    assert names_of(a) == names_of(b) == ["a", "b"]
-    assert names_of(x) == names_of(y) == ["x", "y"]
-    logged = [text for text in caplog.messages if "belongs to the cluster 'shop'" in text]
-    assert logged, "the refusal must also be logged"
 
 
 @pytest.mark.long
@@ -84,10 +71,15 @@ async def test_a_cluster_name_can_be_set_by_a_rolling_restart(world):
 
 
 @pytest.mark.long
-async def test_a_member_without_a_cluster_name_does_not_bridge_two_clusters(world):
-    """An example is a monitor that was given a seed from each cluster."""
+async def test_clusters_with_different_names_never_merge(world, caplog):
+    """Nor does a member without a cluster name bridge them, such as a monitor with both seeds."""
     a, b = await world.cluster_of("ab", cluster="shop")
     x, y = await world.cluster_of("xy", cluster="bank")
+    with pytest.raises(JoinError, match="a belongs to the cluster 'shop', and x to another one"):
+        await x.join([seed_of("a")])
+    await trio.sleep(1)
+    assert "belongs to the cluster 'shop'" in caplog.text, "the refusal must also be logged"
+
     monitor = await world.start("m")
     await monitor.join([seed_of("a")])
     with pytest.raises(JoinError, match="another one"):

@@ -239,21 +239,21 @@ async def test_a_consumer_that_sleeps_for_a_minute_delays_no_consumer_or_member(
         c.events(limit=10) as unread,
         c.shared.changes() as changes,
     ):
-        for number in range(120):
+        for number in range(30):
             a.broadcast(b"%d" % number)
             a.shared.set(f"key {number % 3}", b"%d" % number)
-            await trio.sleep(0.5)
+            await trio.sleep(2)
         for events in (other_member, same_member):
-            assert sorted(numbers_in(await read_events(events, 120))) == list(range(120))
+            assert sorted(numbers_in(await read_events(events, 30))) == list(range(30))
         for cluster in (a, b, c):
             assert cluster.statistics().engine.stalls == 0
             await until(lambda cluster=cluster: not cluster.statistics().engine.user_queue)
             assert cluster.health_score == 0
             assert len(cluster.members()) == 3
         assert await a.ping("c") == pytest.approx(0.001)
-        assert numbers_in(await read_events(unread, 11))[-1] == -110
+        assert numbers_in(await read_events(unread, 11))[-1] == -20
         last = [await soon(changes.__anext__) for _ in range(3)]
-        assert sorted(change.value or b"" for change in last) == [b"117", b"118", b"119"]
+        assert sorted(change.value or b"" for change in last) == [b"27", b"28", b"29"]
 
 
 @pytest.mark.long

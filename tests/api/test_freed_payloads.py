@@ -37,6 +37,7 @@ SIZE = 100_000
 PATIENCE = 10
 SOON = 0.02
 TAG = "role=server"
+BACKENDS = ("trio", "asyncio", "threads")
 FORMS = ("bytes", "json", "typed")
 STREAMS = ("stream", "stream_any", "stream_owner")
 METHODS = ("ask", "ask_any", "ask_any waiting", "ask_owner", "ask_all", *STREAMS)
@@ -105,6 +106,17 @@ def is_possible(method, form, outcome):
     if method == "ask_all":
         return outcome != "no member"
     return outcome not in ("left early", "raised in the block")
+
+
+def cases_for(backend):
+    """Yield each method with each outcome. The forms take turns, in another order on each backend.
+
+    So every backend meets each form with each method, and every possible case runs on some backend.
+    """
+    for row, outcome in enumerate(OUTCOMES, BACKENDS.index(backend)):
+        for turn, method in enumerate(METHODS, row):
+            if forms := [form for form in FORMS if is_possible(method, form, outcome)]:
+                yield method, forms[turn % len(forms)], outcome
 
 
 class Pair:
@@ -283,15 +295,11 @@ def run(backend, scenario):
             main().send(None)
 
 
-@pytest.mark.parametrize("backend", ["trio", "asyncio", "threads"])
+@pytest.mark.parametrize("backend", BACKENDS)
 def test_every_outcome_of_every_call_frees_its_payloads(backend, without_collector):
-    cases = [(method, form, end) for end in OUTCOMES for method in METHODS for form in FORMS]
-
     async def scenario(pair):
         tracemalloc.start()
-        for method, form, outcome in cases:
-            if not is_possible(method, form, outcome):
-                continue
+        for method, form, outcome in cases_for(backend):
             tracemalloc.clear_traces()
             raised = await pair.error_type(method, form, outcome)
             expected = OUTCOMES[outcome]
@@ -304,7 +312,7 @@ def test_every_outcome_of_every_call_frees_its_payloads(backend, without_collect
     run(backend, scenario)
 
 
-@pytest.mark.parametrize("backend", ["trio", "asyncio", "threads"])
+@pytest.mark.parametrize("backend", BACKENDS)
 def test_the_log_keeps_the_traceback_of_a_handler(backend, caplog):
     async def scenario(pair):
         await pair.error_type("ask", "typed", "raised")

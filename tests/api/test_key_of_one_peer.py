@@ -12,8 +12,9 @@ TWO_PASSES = 2 * 3.0 * (len(OTHERS) + 1)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("latency", [0.002, 0.065], ids=["near", "distant"])
-@pytest.mark.parametrize("detector", ["evidence", "memberlist"])
+@pytest.mark.parametrize(
+    ("detector", "latency"), [("evidence", 0.002), ("evidence", 0.065), ("memberlist", 0.065)]
+)
 def test_a_probe_fetches_the_key_although_intermediaries_ack(detector, latency, gossip_seed):
     # Only a probe may open a stream to the peer. Any other stream would fetch the key by chance.
     settings = {"detector": detector, "lifelines": 0, "push_pull_interval": 1e6, "summaries": False}

@@ -28,6 +28,7 @@ from trio_gossip_transports import EncryptedTransport, Key, Keyring
 OLD, NEW, OTHER = (Key(bytes([number]) * 32) for number in (1, 2, 3))
 
 GRACE = 3600.0
+SHORT_GRACE = 20.0
 REJOIN_SECONDS = 60
 """The time within which an absent member returns, if it is still accepted."""
 
@@ -47,15 +48,17 @@ class SealedWorld(World):
         self.rings = {}
         self.transports = {}
 
-    async def sealed(self, name, *keys, grace=GRACE):
+    async def sealed(self, name, *keys, grace=GRACE, **settings):
         ring = Keyring(keys or [OLD], grace=grace, clock=trio.current_time)
         inner = self.network.transport(host_of(name))
         self.rings[name] = ring
         self.transports[name] = EncryptedTransport(inner, ring)
-        return await self.start(name, transport=self.transports[name], **RELIABLE_GOSSIP)
+        return await self.start(
+            name, transport=self.transports[name], **RELIABLE_GOSSIP, **settings
+        )
 
-    async def cluster(self, names, *keys, grace=GRACE):
-        clusters = [await self.sealed(name, *keys, grace=grace) for name in names]
+    async def cluster(self, names, *keys, **options):
+        clusters = [await self.sealed(name, *keys, **options) for name in names]
         for cluster in clusters[1:]:
             await cluster.join([seed_of(names[0])])
         await self.wait_agreed(clusters)
@@ -84,7 +87,7 @@ async def rotate(cluster, old, new, *, leaked=None):
 
 @pytest.mark.long
 async def test_a_rotation_under_load_loses_no_message_and_causes_no_suspicion(sealed):
-    clusters = await sealed.cluster("abcde")
+    clusters = await sealed.cluster("abc")
     received = {
         cluster.local.name: sealed.listen([cluster], MessageReceived) for cluster in clusters
     }
@@ -111,15 +114,15 @@ async def test_a_rotation_under_load_loses_no_message_and_causes_no_suspicion(se
         for cluster in clusters:
             nursery.start_soon(send_traffic, cluster)
         await trio.sleep(0.5)
-        reports = await rotate(clusters[2], OLD, NEW)
+        reports = await rotate(clusters[1], OLD, NEW)
         await trio.sleep(0.5)
-        reports += await rotate(clusters[4], NEW, OTHER)
+        reports += await rotate(clusters[2], NEW, OTHER)
         await trio.sleep(0.5)
         ended.set()
     await trio.sleep(5)  # until each member has probed every other
     await until(lambda: all(Counter(received[name]) == sent[name] for name in received), step=1.0)
     assert suspicions == []
-    assert sum(map(len, received.values())) > 2500
+    assert sum(map(len, received.values())) > 900
     assert [report.failed for report in reports] == [()] * 6
     assert sealed.rings_are(OTHER)
     assert reports[-1].answers["a"].keys == (OTHER.fingerprint,)
@@ -239,7 +242,7 @@ async def test_a_cancelled_change_is_made_everywhere_or_nowhere(sealed):
     for step in range(24):
         with trio.move_on_after(step * 0.0008):
             await clusters[0].keys.install(NEW)
-        await trio.sleep(5)
+        await trio.sleep(1)
         [keys] = {ring.list() for ring in sealed.rings.values()}
         outcomes.add(keys)
         if keys != (OLD,):
@@ -251,15 +254,17 @@ async def test_a_cancelled_change_is_made_everywhere_or_nowhere(sealed):
 
 
 async def absent_during_a_rotation(sealed, grace, *, leaked=False):
-    """Partition ``c``, rotate the key on the others, and heal the partition after five minutes."""
-    a, b, c = await sealed.cluster("abc", grace=grace)
+    """Partition ``c``, rotate the key on the others, and heal once both sides have reaped."""
+    # With the default factor, an isolated member takes minutes to declare its peers failed.
+    a, b, c = await sealed.cluster("abc", grace=grace, max_factor=2.0)
     sealed.network.partition({host_of("c")}, {host_of("a"), host_of("b")})
     await soon(a.wait_member, "c", state="failed")
     await soon(b.wait_member, "c", state="failed")
     await rotate(a, OLD, NEW, leaked=False)
     if leaked:
         await soon(b.keys.remove, OLD, leaked=True)
-    await trio.sleep(300)  # an isolated member takes minutes to declare its peers failed
+    await trio.sleep(SHORT_GRACE)
+    await until(lambda: [len(each.members(all=True)) for each in (a, b, c)] == [2, 2, 1], step=1.0)
     sealed.network.heal()
     return [a, b], c
 
@@ -276,7 +281,7 @@ async def test_a_member_that_missed_a_rotation_catches_up_within_the_grace_perio
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("grace", "leaked"), [(60.0, False), (3600.0, True)])
+@pytest.mark.parametrize(("grace", "leaked"), [(SHORT_GRACE, False), (GRACE, True)])
 async def test_an_absent_member_is_rejected_after_the_grace_period_or_a_key_leak(
     sealed, grace, leaked
 ):

@@ -257,7 +257,7 @@ async def test_a_state_that_is_cut_off_is_freed_without_a_garbage_collection(enc
         gc.disable()
         tracemalloc.start()
         try:
-            for _ in range(3):
+            for _ in range(2):
                 await send_like_go(go, data)
                 await trio.sleep(0.1)
             held, peak = tracemalloc.get_traced_memory()

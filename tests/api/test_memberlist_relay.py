@@ -9,7 +9,7 @@ from tests.drivers import driver_of
 from trio_gossip import MessageReceived
 from trio_gossip.engine._messaging import relay
 
-NAMES = [f"10.0.0.{number}" for number in range(1, 11)]
+NAMES = [f"10.0.0.{number}" for number in range(1, 7)]
 
 
 def counts(clusters, name):

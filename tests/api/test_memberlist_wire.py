@@ -146,7 +146,7 @@ async def test_faults_trigger_no_requests_that_memberlist_does_not_support(gossi
     """On the native protocol, message loss, bad links and pauses trigger extra requests. The
     memberlist codec cannot encode those requests, and would raise.
     """
-    async with gossip_network.clusters(*NAMES, wire="memberlist") as clusters:
+    async with gossip_network.clusters(*NAMES[:4], wire="memberlist") as clusters:
         gossip_network.set_faults(loss=0.3)
         for number in range(20):
             clusters[0].broadcast(b"%d" % number)

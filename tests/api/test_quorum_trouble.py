@@ -3,6 +3,7 @@
 import pytest
 
 from trio_gossip import start_member
+from trio_gossip._runtime import driver
 from trio_gossip.metrics import PREFIX, ClusterCollector
 
 pytestmark = pytest.mark.long
@@ -104,13 +105,14 @@ def test_a_member_in_its_own_thread_has_the_series_of_hosts():
     ],
 )
 async def test_a_peer_with_other_settings_is_named_until_it_is_corrected(
-    gossip_network, caplog, settings, reason
+    gossip_network, caplog, monkeypatch, settings, reason
 ):
+    monkeypatch.setattr(driver, "REMARK_SECONDS", 5.0)  # the log would hide an earlier repeat
     async with gossip_network.cluster("a", quorum="a") as a:
         seeds = [a.local.address]
         async with gossip_network.cluster("b", **settings) as b:
             await b.join(seeds)
-            await gossip_network.run_for(130)
+            await gossip_network.run_for(2 * driver.REMARK_SECONDS + 10)
             kind, advice = a.trouble()
             assert kind == list(gauge(a, "trouble", "kind"))[-1] == "wrong quorum"
             assert "on 'b';" in advice

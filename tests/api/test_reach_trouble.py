@@ -3,9 +3,11 @@
 from contextlib import asynccontextmanager
 
 import pytest
+import trio
 
 from trio_gossip import Address, Config, Reached, open_cluster
 from trio_gossip._api.status import read_status, unready_cause
+from trio_gossip.engine._claims.exclusion import EXCLUDED_SECONDS
 from trio_gossip.testing import GossipNetwork
 from trio_gossip.web._reports import status_record
 
@@ -76,7 +78,8 @@ async def test_a_member_that_keeps_returning_is_not_hard_to_reach(gossip_network
     network = gossip_network
     async with network.clusters(*"abc", config=Config.fast) as members:
         await network.run_for(10)
-        for _ in range(8):
+        end = trio.current_time() + 1.5 * EXCLUDED_SECONDS
+        while trio.current_time() < end:
             with getattr(network, fault)("a"):
                 await network.run_for(6)
             assert not await hard_to_reach_during(network, 3, members)

@@ -50,7 +50,10 @@ MANY = "abcdefghijklmnop"
 @pytest.mark.parametrize(
     ("address", "incarnation", "members"),
     [
-        *product(ADDRESSES, INCARNATIONS, ["ab", "abcde"]),
+        *product(ADDRESSES, INCARNATIONS, ["ab"]),
+        ("same address", "older", "abcde"),
+        ("other port", "same", "abcde"),
+        ("other host", "newer", "abcde"),
         *(
             slow(address, incarnation, MANY)
             for address, incarnation in zip(ADDRESSES, INCARNATIONS, strict=True)

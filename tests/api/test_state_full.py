@@ -5,8 +5,9 @@ import pytest
 pytestmark = pytest.mark.long
 
 
-@pytest.mark.parametrize("name", ["state", "shared"])
-@pytest.mark.parametrize(("unit", "limit"), [("records", 8), ("bytes", 100_000)])
+@pytest.mark.parametrize(
+    ("name", "unit", "limit"), [("state", "records", 8), ("shared", "bytes", 100_000)]
+)
 async def test_a_full_member_warns_once_and_gets_the_keys_when_it_has_room(
     gossip_network, caplog, name, unit, limit
 ):

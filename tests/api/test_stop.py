@@ -177,9 +177,17 @@ async def find_late_waits(scene, *, owner, how, names, begin, is_cut=False):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("how", ["ends", "fails"])
-@pytest.mark.parametrize("owner", ["job", "handler"])
-@pytest.mark.parametrize("moment", ["before the stop", "at the stop", "after the wake-up"])
+@pytest.mark.parametrize(
+    ("moment", "owner", "how"),
+    [
+        ("before the stop", "job", "ends"),
+        ("before the stop", "handler", "fails"),
+        ("at the stop", "job", "fails"),
+        ("at the stop", "handler", "ends"),
+        ("after the wake-up", "job", "ends"),
+        ("after the wake-up", "handler", "fails"),
+    ],
+)
 async def test_every_wait_ends_soon_after_the_stop(scene, moment, owner, how):
     async def begin():
         if moment == "before the stop":

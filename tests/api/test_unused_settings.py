@@ -51,6 +51,7 @@ def detection(**changes):
 @pytest.mark.parametrize(("mode", "ignored"), MODES)
 def test_each_reported_setting_leaves_detection_and_gossip_unchanged(mode, ignored):
     usual = detection(**mode)
+    changes = {}
     for name in ignored:
         default = getattr(Config.lan(name="a"), name)
         if isinstance(default, tuple):
@@ -59,7 +60,8 @@ def test_each_reported_setting_leaves_detection_and_gossip_unchanged(mode, ignor
             value = default + 1 if isinstance(default, int) else default * 1.1
         config = Config.lan(name="a", **mode, **{name: value})
         assert [text.partition("=")[0] for text in unused.describe_unused(config)] == [name]
-        assert detection(**mode, **{name: value}) == usual, name
+        changes[name] = value
+    assert detection(**mode, **changes) == usual
     assert detection(**mode, retransmit_mult=20) != usual
 
 

@@ -1,8 +1,6 @@
 """From threads, ``ask_owner`` makes its first attempt without a task, and routes as on trio."""
 
 import asyncio
-import subprocess
-import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -10,6 +8,7 @@ from functools import partial
 import pytest
 
 from tests.drivers import driver_of
+from tests.process.forked import Forked
 from tests.runtime.rpc.owners import TYPED, counter, key_of
 from trio_gossip import (
     AnswerError,
@@ -190,10 +189,12 @@ def test_a_leaving_owner_finishes_its_call_and_is_passed_over_for_new_ones(membe
         leaving.future.result(PATIENCE)
 
 
-DYING_OWNER = """
+IMPORTS = """
 import os, sys
 from trio_gossip import start_member
+"""
 
+DYING_OWNER = """
 with start_member("a", "127.0.0.1:0", join=[sys.argv[1]]) as a:
     a.answers("work")(lambda _: os._exit(0))
     a.wait_ready()
@@ -209,9 +210,8 @@ def test_a_call_whose_owner_dies_is_repeated_only_if_that_is_allowed(again, monk
     served = []
     with start_member("b", HERE) as b:
         b.answers("work")(lambda question: served.append(question.payload))
-        command = [sys.executable, "-c", DYING_OWNER, str(b.local.address)]
-        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as a:
-            assert a.stdout.readline().strip() == b"ready"
+        with Forked(IMPORTS, DYING_OWNER, str(b.local.address)) as a:
+            assert a.stdout.readline().strip() == "ready"
             b.within(PATIENCE).wait_member("a")
             key = key_of(b, "a", "b")
             ask = partial(b.ask_owner, key, "work", again=again, timeout=PATIENCE)
