@@ -9,6 +9,7 @@ import pytest
 import trio
 
 from trio_gossip import open_member
+from trio_gossip.services._replicas.wire import wire_name
 from trio_gossip.testing import AsyncioNetwork, GossipNetwork
 
 NEVER = 1e6
@@ -152,6 +153,12 @@ def play(scene, kit=GossipNetwork, seed=0):
             await scene(site)
 
     network.run(main)
+
+
+def ranked(processes):
+    """Return processes in the order in which a peer turns to them, as holders and as heirs."""
+    names = [member.name for member in processes[0].cluster.owners(wire_name("words"), 100)]
+    return sorted(processes, key=lambda process: names.index(process.name))
 
 
 def replica_warnings(caplog):

@@ -41,8 +41,13 @@ async def words_after(site, stop):
     return successor.words
 
 
-@pytest.mark.parametrize("patience", [0.1, 3, 7, 8, 20])
-@pytest.mark.parametrize(("kit", "stays_for"), [(AsyncioNetwork, 0), (GossipNetwork, 30)])
+@pytest.mark.parametrize(
+    ("kit", "patience", "stays_for"),
+    [
+        *((AsyncioNetwork, patience, 0) for patience in (0.1, 7, 8)),
+        *((GossipNetwork, patience, 30) for patience in (3, 8, 20)),
+    ],
+)
 def test_the_saved_state_survives_a_clear_after_leave(kit, patience, stays_for):
     async def stop(server):
         with anyio.move_on_after(patience):

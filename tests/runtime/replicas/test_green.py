@@ -119,7 +119,7 @@ async def test_joins_and_a_rolling_restart_leave_the_cluster_green(gossip_networ
     states = {}
 
     async def main(name):
-        async with open_member(name, join=["plain"]) as cluster:
+        async with open_member(name, join=["plain"], push_pull_interval=15) as cluster:
             members.append(cluster)
             if name == "answering":
                 cluster.answers("work")(obey)
@@ -141,7 +141,7 @@ async def test_joins_and_a_rolling_restart_leave_the_cluster_green(gossip_networ
                 await trio.sleep(5)
                 await gossip_network.terminate(name)
                 await gossip_network.restart(name)
-            await trio.sleep(120)  # several periodic exchanges
+            await trio.sleep(65)  # several periodic exchanges
 
             assert [len(state) for state in states.values()] == [6, 6, 6]
             assert [record for record in caplog.records if record.levelno >= logging.WARNING] == []

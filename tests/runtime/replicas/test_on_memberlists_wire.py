@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from tests.drivers import driver_of
+from tests.runtime.world import until
 from trio_gossip import CallTimeoutError, LocalProtocolError, open_member, start_member
 from trio_gossip._runtime.replicas import program
 from trio_gossip._runtime.replicas.program import Program
@@ -17,6 +18,7 @@ pytestmark = pytest.mark.long
 
 GO = {"wire": "memberlist"}
 NO_REPAIRS = {**GO, "push_pull_interval": 1e6}
+FREQUENT_REPAIRS = {**GO, "push_pull_interval": 5}
 NOT_TAKEN = "no other member has taken its state"
 
 
@@ -169,55 +171,58 @@ async def test_a_state_above_the_limit_is_not_taken_for_none(gossip_network, mon
 # -- running ----------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("size", [1, 694, 695, 100_000])
-async def test_a_delta_reaches_every_peer(gossip_network, size):
+async def test_a_delta_reaches_every_peer(gossip_network):
     async with gossip_network.clusters("a", "b", "c", "bare", **NO_REPAIRS) as (*members, _):
         states = [await Words().join(member) for member in members]
-        states[0].add(b"x" * size)
-        await trio.sleep(1)
-        assert [state.words for state in states] == [{b"x" * size}] * 3
+        words = set()
+        for size in (1, 694, 695, 100_000):
+            words.add(b"x" * size)
+            states[0].add(b"x" * size)
+            await trio.sleep(1)
+            assert [state.words for state in states] == [words] * 3, size
 
 
 async def test_a_split_heals_with_the_writes_of_both_sides(gossip_network):
-    async with gossip_network.clusters("a", "b", "c", "d", **GO) as members:
+    settings = {**GO, "reap_time": 5, "gossip_to_dead_time": 5}
+    async with gossip_network.clusters("a", "b", "c", "d", **settings) as members:
         states = [await Words().join(member) for member in members]
         with gossip_network.partition(["a", "b"], ["c", "d"]):
             states[0].add(b"left")
             states[2].add(b"right" * 500)
-            await trio.sleep(120)
-            assert [len(member.members()) for member in members] == [2] * 4
+            await until(lambda: all(len(member.members()) == 2 for member in members), step=1)
+            await trio.sleep(2 * settings["reap_time"])
             assert [state.words for state in states] == [{b"left"}] * 2 + [{b"right" * 500}] * 2
         await until_all_have({b"left", b"right" * 500}, *states, within=180)
 
 
 async def test_a_state_is_merged_again_only_if_either_side_has_changed(gossip_network, caplog):
-    async with gossip_network.clusters("a", "b", **GO) as (a, b):
+    async with gossip_network.clusters("a", "b", **FREQUENT_REPAIRS) as (a, b):
         first = await Words(b"old").join(a)
         second = await Words().join(b)
-        await trio.sleep(60)
+        await trio.sleep(10)
         second.merged.clear()
         exchanges = counters(b)["sync_done"]
-        await trio.sleep(120)
+        await trio.sleep(20)
         assert counters(b)["sync_done"] > exchanges
         assert second.merged == []
 
         first.words.add(b"unpublished")
-        await until_all_have({b"old", b"unpublished"}, second, within=60)
+        await until_all_have({b"old", b"unpublished"}, second, within=10)
         second.words.clear()
-        await until_all_have({b"old", b"unpublished"}, second, within=60)
+        await until_all_have({b"old", b"unpublished"}, second, within=10)
         assert not [record for record in caplog.records if record.levelname == "WARNING"]
 
 
 async def test_a_push_pull_repairs_what_merge_has_rejected(gossip_network):
-    async with gossip_network.clusters("a", "b", **GO) as (a, b):
+    async with gossip_network.clusters("a", "b", **FREQUENT_REPAIRS) as (a, b):
         first = await Words().join(a)
         second = await Words().join(b)
         second.failing.add("merge")
         first.add(b"new")
-        await trio.sleep(60)
+        await trio.sleep(10)
         assert {"replica_delta_failed", "replica_exchange_failed"} <= counters(b).keys()
         second.failing.clear()
-        await until_all_have({b"new"}, second, within=60)
+        await until_all_have({b"new"}, second, within=10)
 
 
 @pytest.mark.parametrize("trouble", ["raises", "hangs"])

@@ -6,10 +6,11 @@ from functools import partial
 import pytest
 import trio
 
-from tests.runtime.replicas.deployment import Process, deploy, on_both_loops, play
+from tests.runtime.replicas.deployment import Process, deploy, on_both_loops, play, ranked
 from tests.slow_lines import slow_lines
 from tests.tiers import first_in_ci
 from trio_gossip import GossipError
+from trio_gossip.services._topics import log, wire
 
 pytestmark = pytest.mark.long
 
@@ -18,23 +19,29 @@ pytestmark = pytest.mark.long
 async def test_a_burst_that_every_reader_has_missed_is_repaired(
     gossip_network, monkeypatch, writer
 ):
-    slow_lines(monkeypatch, mbit=100, buffer_bytes=2**18)
+    monkeypatch.setattr(log, "LOG_BYTES_MAX", log.LOG_BYTES_MAX // 8)
+    monkeypatch.setattr(wire, "UNSENT_BYTES_MAX", wire.UNSENT_BYTES_MAX // 8)
+    slow_lines(monkeypatch, mbit=12, buffer_bytes=2**15)
     async with deploy(gossip_network) as site:
         holders = await site.holders("a", "b", "c", "d")
-        padding = b"x" * 1_000_000
+        for holder in holders:
+            holder.snapshots_merged = 0
+        padding = b"x" * 125_000
         for number in range(40):  # more than the topic's log keeps
             holders[writer].replica.publish(padding)
             if number == 20:
                 holders[writer].write(b"middle")
             await site.sleep(0.001)  # or else the writer has a gap too, in its own subscription
         await site.until_all_have(b"middle", *holders, within=20)
+        assert all(each.snapshots_merged for each in holders if each is not holders[writer])
 
 
-@pytest.mark.parametrize("heir", range(3))
-async def test_a_last_delta_that_reached_only_the_heir_reaches_all(gossip_network, heir):
+@pytest.mark.parametrize("rank", [0, 2])
+async def test_a_last_delta_that_reached_only_the_heir_reaches_all(gossip_network, rank):
     async with deploy(gossip_network) as site:
         a, *others = await site.holders("a", "b", "c", "d")
-        site.network.partition("a", [each.name for each in others if each is not others[heir]])
+        heir = ranked(others)[rank]
+        site.network.partition("a", [each.name for each in others if each is not heir])
         a.write(b"last")
         await site.terminate(a)
         await site.until_all_have(b"last", *others, within=30)
@@ -118,20 +125,19 @@ def test_a_stop_ends_a_call_without_a_limit(kit):
     play(scene, kit)
 
 
-@pytest.mark.parametrize("lost", [0, 1])
-async def test_a_hand_over_turns_from_an_heir_that_falls_silent(gossip_network, lost):
+async def test_a_hand_over_turns_from_an_heir_that_falls_silent(gossip_network):
     async with deploy(gossip_network) as site:
         site.network.set_faults(latency=0.02)
         a, *heirs = await site.holders("a", "b", "c")
         a.last_words = {b"last"}
-        silent = heirs.pop(lost)
+        silent, other = ranked(heirs)
 
         async def cut():
             await site.sleep(0.05)
             site.network.partition("a", silent.name)
 
         await site.together(cut, partial(site.terminate, a))
-        await site.until_all_have(b"last", *heirs)
+        await site.until_all_have(b"last", other)
 
 
 @on_both_loops

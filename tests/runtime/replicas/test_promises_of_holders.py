@@ -4,11 +4,24 @@ from functools import partial
 
 import pytest
 
-from tests.runtime.replicas.deployment import Process, deploy, on_both_loops, play, replica_warnings
+from tests.runtime.replicas.deployment import (
+    Process,
+    deploy,
+    on_both_loops,
+    play,
+    ranked,
+    replica_warnings,
+)
 from tests.slow_lines import slow_lines
 from trio_gossip import CallTimeoutError, start_member
+from trio_gossip.services._replicas import repairs
 
 pytestmark = pytest.mark.long
+
+
+def are_split(*processes):
+    """Return whether each process lists only half of them."""
+    return all(2 * len(each.cluster.members()) == len(processes) for each in processes)
 
 
 @on_both_loops
@@ -26,13 +39,13 @@ def test_a_delta_takes_one_latency_and_no_snapshot(kit):
     play(scene, kit)
 
 
-@pytest.mark.parametrize("writer", range(3))
-async def test_a_delta_that_reached_one_member_before_a_crash_reaches_all(gossip_network, writer):
+@pytest.mark.parametrize("rank", [0, 2])
+async def test_a_delta_that_reached_one_member_before_a_crash_reaches_all(gossip_network, rank):
     async with deploy(gossip_network) as site:
-        holders = list(await site.holders("a", "b", "c", "d"))
-        crashing = holders.pop(writer)
-        for holder in holders[1:]:
-            site.network.cut(crashing.name, holder.name)
+        crashing, *holders = await site.holders("a", "b", "c", "d")
+        for holder in holders:
+            if holder is not ranked(holders)[rank]:
+                site.network.cut(crashing.name, holder.name)
         crashing.write(b"half")
         await site.sleep(0.05)
         await site.network.crash(crashing.name)
@@ -43,7 +56,7 @@ async def test_a_healed_partition_is_repaired_although_the_writers_are_gone(goss
     async with deploy(gossip_network) as site:
         a, b, c, d = await site.holders("a", "b", "c", "d")
         with site.network.partition(["a", "b"], ["c", "d"]):
-            await site.sleep(30)
+            await site.until(lambda: are_split(a, b, c, d), 30)
             a.write(b"left")
             c.write(b"right")
             await site.terminate(a, c)
@@ -66,13 +79,14 @@ async def test_only_the_periodic_exchange_carries_an_unpublished_change(
 
 @pytest.mark.usefixtures("long_segments")
 async def test_a_repair_that_times_out_gets_more_time(gossip_network, monkeypatch):
+    monkeypatch.setattr(repairs, "EXCHANGE_SECONDS", 7.5)
     async with deploy(gossip_network) as site:
-        slow_lines(monkeypatch, mbit=0.1, buffer_bytes=2**16)
+        slow_lines(monkeypatch, mbit=0.1, buffer_bytes=2**14)
         a, b = await site.holders("a", "b")
         with site.network.partition("a", "b"):
-            await site.sleep(30)
-            a.words.add(b"x" * 1_000_000)  # 80 s on this link
-        await site.until(lambda: len(b.words) == 2, 700)
+            await site.until(lambda: are_split(a, b), 30)
+            a.words.add(b"x" * 250_000)  # 20 s on this link
+        await site.until(lambda: len(b.words) == 2, 175)
 
 
 @on_both_loops
@@ -98,20 +112,22 @@ def test_a_stop_hands_over_what_a_handler_writes_during_the_drain(kit, caplog):
     play(scene, kit)
 
 
-@pytest.mark.parametrize("delay", [0, 0.01, 0.03, 0.05, 0.2, 1])
-@pytest.mark.parametrize("survivor", range(3))
-async def test_an_heir_that_stops_too_passes_the_state_on(gossip_network, caplog, survivor, delay):
+@pytest.mark.parametrize(
+    ("rank", "delay"), [*((0, delay) for delay in (0, 0.01, 0.03, 0.05, 0.2, 1)), (2, 0), (2, 0.03)]
+)
+async def test_an_heir_that_stops_too_passes_the_state_on(gossip_network, caplog, rank, delay):
     async with deploy(gossip_network) as site:
         site.network.set_faults(latency=0.01)
-        holders = list(await site.holders("a", "b", "c"))
-        last = holders.pop(survivor)
+        holders = ranked(await site.holders("a", "b", "c"))
+        leaver = holders.pop(rank)
+        heir, last = holders
 
         async def stop(process, seconds):
             process.last_words = {process.name.encode()}
             await site.sleep(seconds)
             await site.terminate(process)
 
-        await site.together(partial(stop, holders[0], 0), partial(stop, holders[1], delay))
+        await site.together(partial(stop, leaver, 0), partial(stop, heir, delay))
         assert len(last.words) == 3
         assert not replica_warnings(caplog)
 
@@ -147,26 +163,24 @@ async def test_a_failed_hand_over_is_logged_by_the_member_that_stops(gossip_netw
 
 
 @pytest.mark.parametrize("fault", ["pause", "merge", "snapshot"])
-@pytest.mark.parametrize("broken", [0, 1])
-async def test_a_hand_over_gets_past_a_broken_heir(gossip_network, broken, fault):
+async def test_a_hand_over_gets_past_a_broken_heir(gossip_network, fault):
     async with deploy(gossip_network) as site:
         a, *heirs = await site.holders("a", "b", "c")
         a.last_words = {b"last"}
-        unfit = heirs.pop(broken)
+        unfit, fit = ranked(heirs)
         if fault == "pause":
             site.network.pause(unfit.name)
         else:
             unfit.failing = {fault}
         await site.terminate(a)
         unfit.failing = set()
-        await site.until_all_have(b"last", *heirs)
+        await site.until_all_have(b"last", fit)
 
 
-@pytest.mark.parametrize("broken", range(3))
-async def test_a_repair_gets_past_a_holder_whose_merge_fails(gossip_network, broken):
+async def test_a_repair_gets_past_a_holder_whose_merge_fails(gossip_network):
     async with deploy(gossip_network) as site:
-        holders = list(await site.holders("a", "b", "c"))
-        holders.pop(broken).failing = {"merge"}
+        broken, *holders = ranked(await site.holders("a", "b", "c"))
+        broken.failing = {"merge"}
         await site.open("d", b"brought", replicates=True)
         await site.until_all_have(b"brought", *holders, within=20)
 

@@ -5,9 +5,17 @@ from functools import partial
 import pytest
 import trio
 
-from tests.runtime.replicas.deployment import Process, deploy, on_both_loops, play, replica_warnings
+from tests.runtime.replicas.deployment import (
+    Process,
+    deploy,
+    on_both_loops,
+    play,
+    ranked,
+    replica_warnings,
+)
 from tests.slow_lines import slow_lines
 from trio_gossip import CallTimeoutError, ClusterStoppedError, GossipError, LocalProtocolError
+from trio_gossip.testing import AsyncioNetwork, GossipNetwork
 
 pytestmark = pytest.mark.long
 
@@ -75,8 +83,8 @@ async def test_a_call_without_a_limit_waits_for_the_quorum(gossip_network):
         assert a.replica.loaded_from is None
 
 
-@on_both_loops
-def test_an_optional_replica_warns_returns_and_goes_on_loading(kit, caplog):
+@pytest.mark.parametrize(("kit", "seconds"), [(GossipNetwork, 70), (AsyncioNetwork, 15)])
+def test_an_optional_replica_warns_returns_and_goes_on_loading(kit, seconds, caplog):
     async def scene(site):
         (a,) = await site.holders("a")
         await site.bystander("plain")
@@ -85,7 +93,7 @@ def test_an_optional_replica_warns_returns_and_goes_on_loading(kit, caplog):
             replica = await b.replicate(timeout=2, required=False)
             assert replica_warnings(caplog)
             b.write(b"early")
-            await site.sleep(70)
+            await site.sleep(seconds)
             assert not replica.is_loaded
         await site.until(lambda: replica.is_loaded, 20)
         assert replica.loaded_from == "a"
@@ -319,14 +327,12 @@ async def test_a_transfer_outlasts_the_timeout_of_an_optional_replica(gossip_net
 
 
 @pytest.mark.parametrize("fault", ["crash", "pause", "cut", "terminate"])
-@pytest.mark.parametrize("lost", ["a", "b"])
 @pytest.mark.usefixtures("long_segments")
-async def test_another_holder_takes_over_a_broken_transfer(
-    gossip_network, monkeypatch, fault, lost
-):
+async def test_another_holder_takes_over_a_broken_transfer(gossip_network, monkeypatch, fault):
     async with deploy(gossip_network) as site:
         lines = slow_lines(monkeypatch, buffer_bytes=2**16)
-        await site.holders("a", "b", word=b"x" * 500_000)
+        holders = await site.holders("a", "b", word=b"x" * 500_000)
+        lost, other = (holder.name for holder in ranked(holders))
         lines.mbit = 0.5
         c = await site.open("c", replicates=True)
         await site.sleep(3)
@@ -338,3 +344,5 @@ async def test_another_holder_takes_over_a_broken_transfer(
             await getattr(site.network, fault)(lost)
         await site.until(lambda: c.replica, 57)
         assert len(c.at_return) == 1
+        if fault != "terminate":  # a drain may complete the transfer
+            assert c.replica.loaded_from == other

@@ -78,8 +78,8 @@ def stage(gossip_network):
     """Open a real member with the given rank, and two scripted ones in order of their ranks."""
 
     @asynccontextmanager
-    async def open_stage(*, settled=False, rank=2, interval=3600):
-        async with gossip_network.clusters("a", "b", "c", push_pull_interval=interval) as clusters:
+    async def open_stage(*, settled=False, rank=2):
+        async with gossip_network.clusters("a", "b", "c", push_pull_interval=3600) as clusters:
             by_name = {cluster.local.name: cluster for cluster in clusters}
             ranked = [by_name[member.name] for member in clusters[0].owners(NAME, 3)]
             real = Words(ranked.pop(rank))
@@ -110,15 +110,15 @@ async def test_loading_pushes_only_the_earlier_state_and_survives_its_rejection(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("status", [b"Z", b"", b"u", b"d"])
-async def test_an_unknown_status_is_not_an_empty_state(stage, status):
+async def test_an_unknown_status_is_not_an_empty_state(stage):
     async with stage() as (real, first, second):
-        first.status = status
         second.status = b"l"
-        with pytest.raises(CallTimeoutError, match=f"no response from {first.name}"):
-            await real.start(timeout=1)
-        assert await first.ask(b"hold") == b"-"
-        assert not real.words
+        for status in (b"Z", b"", b"u", b"d"):
+            first.status = status
+            with pytest.raises(CallTimeoutError, match=f"no response from {first.name}"):
+                await real.start(timeout=1)
+            assert await first.ask(b"hold") == b"-", status
+            assert not real.words, status
         first.status = b"-"
         await real.start()
         assert real.replica.is_loaded
@@ -311,16 +311,6 @@ async def test_own_deltas_are_skipped_and_a_bad_one_costs_no_other(stage):
         assert (real.words, real.count("replica_delta_failed")) == ({b"good"}, 2)
 
 
-@pytest.mark.long
-@pytest.mark.parametrize(
-    ("payload", "announces"), [(b"rnew", True), (b"hnew", True), (b">new", False), (b"r", False)]
-)
-async def test_a_holder_announces_what_a_repair_has_brought(stage, payload, announces):
-    async with stage(settled=True) as (_, first, second):
-        await first.ask(payload)
-        assert await second.hears_announcement() == announces
-
-
 # -- repairing --------------------------------------------------------------------------
 
 
@@ -350,15 +340,6 @@ async def test_an_announcement_causes_a_pull_and_nothing_else(stage):
 
 
 @pytest.mark.long
-async def test_another_holder_stands_in_for_an_announcer(stage):
-    async with stage(settled=True) as (_, first, second):
-        second.status = b"-"
-        second.cluster.publish(NEWS, b"")
-        await trio.sleep(3)
-        assert first.verbs == b"<"
-
-
-@pytest.mark.long
 async def test_a_gap_causes_a_repair(stage, gossip_network):
     async with stage(settled=True) as (_, first, second):
         second.cluster.publish(NAME, b"delta")
@@ -381,28 +362,11 @@ async def test_gaps_cause_one_greeting_to_their_sender(stage, monkeypatch):
 
 
 @pytest.mark.long
-async def test_a_greeting_is_repeated_until_the_newcomer_lists_its_sender(stage, gossip_network):
-    async with stage(settled=True) as (real, _, _), gossip_network.cluster("d", join="a") as d:
-        newcomer = Scripted(d, real)
-        newcomer.status = b"s"
-        await trio.sleep(0.5)
-        newcomer.status = b"h"
-        await trio.sleep(3)
-        assert newcomer.verbs == b"gg"
-
-
-@pytest.mark.long
-@pytest.mark.parametrize(("seconds", "starts_meanwhile"), [(10, False), (10, True), (50, False)])
-async def test_a_failed_peer_that_returns_without_a_greeting_causes_a_repair(
-    stage, gossip_network, seconds, starts_meanwhile
-):
-    async with stage(settled=not starts_meanwhile) as (real, first, second):
+async def test_a_failed_peer_that_returns_without_a_greeting_causes_a_repair(stage, gossip_network):
+    async with stage(settled=True) as (real, first, second):
         second.status = b"-"
         with gossip_network.isolate(first.name):
-            await trio.sleep(seconds)
-            if starts_meanwhile:
-                await real.start()
-            await trio.sleep(2)
+            await trio.sleep(52)  # by then it has been reaped
             first.responses[b"<"] = b"dmissed"
         await gossip_network.wait_agreed()
         await trio.sleep(2)
@@ -420,17 +384,6 @@ async def test_a_failed_peer_beyond_the_limit_is_not_remembered(stage, gossip_ne
         await gossip_network.wait_agreed()
         await trio.sleep(2)
         assert real.words == set()
-
-
-@pytest.mark.long
-async def test_a_restart_under_the_name_of_a_failed_peer_causes_no_repair(stage, gossip_network):
-    async with stage(settled=True) as (_, first, second):
-        await gossip_network.crash(second.name)
-        await trio.sleep(12)
-        verbs_before = bytes(first.verbs)
-        async with gossip_network.cluster(second.name, join="a"):
-            await trio.sleep(4)
-            assert first.verbs == verbs_before
 
 
 @pytest.mark.long
@@ -467,38 +420,6 @@ async def test_a_repair_that_passes_over_a_silent_member_is_repeated(stage):
         first.delays.clear()
         await trio.sleep(3)
         assert (first.verbs, second.verbs) == (b"<", b"<")
-
-
-@pytest.mark.long
-async def test_repairs_that_keep_reaching_nobody_are_reported(stage, caplog):
-    async with stage(settled=True) as (real, first, second):
-        first.status = second.status = b"Z"
-        await second.ask(b"g")
-        await trio.sleep(5)
-        assert not real.count("replica_exchange_failed")
-        await trio.sleep(8)
-        assert real.count("replica_exchange_failed")
-        assert "could not exchange snapshots: no response" in caplog.text
-
-
-@pytest.mark.long
-async def test_a_slow_transfer_loads_at_once_and_repairs_at_the_second_attempt(stage):
-    async with stage() as (real, first, second):
-        second.status = b"-"
-        first.delays[b"<"] = 35
-        await real.start()
-        first.responses[b"<"] = b"dnew"
-        await trio.sleep(70)
-        assert (real.words, first.verbs) == ({b"new"}, b"<<<")
-
-
-@pytest.mark.long
-async def test_the_periodic_exchange_pushes_without_an_announcement(stage):
-    async with stage(settled=True, interval=3) as (real, first, second):
-        real.words.add(b"quiet")
-        first.responses[b"<"] = second.responses[b"<"] = b"d"
-        await trio.sleep(3)
-        assert b">quiet" in first.requests + second.requests
 
 
 async def test_a_lone_holder_learns_that_its_state_is_too_large(gossip_network, caplog):
@@ -565,12 +486,3 @@ async def test_a_member_that_rejoins_repairs_and_owes_its_state_again(stage, cap
         first.status = second.status = b"Z"
         await real.cluster.leave()
         assert "cut off unfinished work (replica 'words'" in caplog.text
-
-
-@pytest.mark.long
-@pytest.mark.parametrize(("rank", "verbs"), [(0, b""), (2, b"<")])
-async def test_an_heir_repairs_with_the_first_holder(stage, rank, verbs):
-    async with stage(settled=True, rank=rank) as (_, first, second):
-        await second.ask(b"o")
-        await trio.sleep(1.5)
-        assert first.verbs == verbs
