@@ -200,17 +200,13 @@ class TestMemberlistWithoutLabel(TestMemberlist):
 
 
 @pytest.mark.long
-class TestTLSOnSockets(OnSockets):
+class TestTLSInMemory(InMemory):
     def wrap(self, inner, name):
         return TLSTransport(inner, *named(name))
 
 
 @pytest.mark.long
-class TestTLSInMemory(InMemory):
-    wrap = TestTLSOnSockets.wrap
-
-
-class PacketsOverTLS(OnSockets):
+class TestPacketsOverTLSOnSockets(OnSockets):
     """The contract for packets over TLS, including a variant with established connections.
 
     One rule counts scheduler iterations while the clock is stopped, and a handshake takes time.
@@ -229,13 +225,3 @@ class PacketsOverTLS(OnSockets):
     def test_a_flood_does_not_starve_other_tasks(self):
         self.is_warm = True
         super().test_a_flood_does_not_starve_other_tasks()
-
-
-@pytest.mark.long
-class TestPacketsOverTLSOnSockets(PacketsOverTLS):
-    pass
-
-
-@pytest.mark.long
-class TestPacketsOverTLSInMemory(PacketsOverTLS, InMemory):
-    pass

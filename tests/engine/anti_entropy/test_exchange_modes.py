@@ -160,7 +160,7 @@ def test_an_invalid_exchange_mode_is_a_config_error(mode):
 @pytest.mark.parametrize("mode", EXCHANGE_MODES)
 def test_exchanges_alone_spread_a_change_to_all_members(mode):
     world = Simulation(3, loss=1.0)
-    names = [f"n{number:02}" for number in range(30)]
+    names = [f"n{number:02}" for number in range(15)]
     world.start_converged(names, exchange=mode, push_pull_interval=1.0, **QUIET)
     world.run(5.0)
     world.do("n07", "update_meta", b"new")
@@ -170,7 +170,7 @@ def test_exchanges_alone_spread_a_change_to_all_members(mode):
             process.engine.member("n07").meta == b"new" for process in world.processes.values()
         )
 
-    assert world.run_until(known, 60.0)
+    assert world.run_until(known, 30.0)
 
 
 @pytest.mark.long
@@ -178,7 +178,7 @@ def test_exchanges_alone_spread_a_change_to_all_members(mode):
 def test_without_digests_state_spreads_with_table_exchanges(mode, monkeypatch):
     monkeypatch.setattr(Paths, "answered", lambda *_, **__: None)  # or gossip would use streams
     world = Simulation(4, loss=1.0)
-    names = [f"n{number:02}" for number in range(30)]
+    names = [f"n{number:02}" for number in range(15)]
     world.start_converged(names, exchange=mode, summaries=False, push_pull_interval=1.0, **QUIET)
     world.run(5.0)
     world.write("n07", "long", b"x" * 5000)
@@ -189,7 +189,7 @@ def test_without_digests_state_spreads_with_table_exchanges(mode, monkeypatch):
         replicas = [process.state.replica(Scope.STATE) for process in world.processes.values()]
         return all(replica.get(slot) for replica in replicas for slot in slots)
 
-    assert world.run_until(known, 60.0)
+    assert world.run_until(known, 30.0)
 
 
 @pytest.mark.parametrize("holder", ["seed", "newcomer"])

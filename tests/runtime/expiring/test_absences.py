@@ -63,7 +63,8 @@ async def test_both_sides_of_a_partition_stay_ready_also_while_it_heals(gossip_n
         with gossip_network.partition({"a", "b"}, {"c", "d"}):
             await trio.sleep(30)
             assert await write(a, "token") == ()
-        await trio.sleep(60)
+        await gossip_network.wait_agreed()
+        await trio.sleep(15)
         assert keys(c).get("token") == b"v"
         assert seen == [[], [], [], []]
 
@@ -72,26 +73,24 @@ def comparisons(member):
     return member.statistics().engine.counters.get("expiring_comparisons", 0)
 
 
+async def comparisons_after(end, members):
+    """Return how many comparisons each member makes because of ``end()``."""
+    before = [comparisons(member) for member in members]
+    await end()
+    await trio.sleep(5)
+    return [comparisons(member) - count for member, count in zip(members, before, strict=True)]
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("ttl", [3600, 1])
-@pytest.mark.parametrize("end", ["leave", "crash"])
-async def test_a_leave_costs_few_comparisons_and_a_crash_one_with_each_peer(
-    gossip_network, end, ttl
-):
-    async with gossip_network.clusters(*"abcdefg") as (a, *others):
-        a.expiring("keys", ttl=ttl).set("k", b"v")
-        await trio.sleep(70 if ttl == 1 else 2)  # by then, no member has a record of a short ttl
-        before = [comparisons(member) for member in others]
-        if end == "leave":
-            await a.leave()
-        else:
-            await gossip_network.crash("a")
-        await trio.sleep(5)
-        costs = [comparisons(member) - count for member, count in zip(others, before, strict=True)]
-        if end == "leave":
-            assert max(costs) <= 3
-        else:
-            assert min(costs) >= len(others) - 1
+async def test_a_leave_costs_few_comparisons_and_a_crash_one_with_each_peer(gossip_network, ttl):
+    async with gossip_network.clusters(*"abcdefg", state_clock_skew=2) as (a, b, *others):
+        for writer in (a, b):
+            writer.expiring("keys", ttl=ttl).set(writer.local.name, b"v")
+        await trio.sleep(12 if ttl == 1 else 2)  # by then, no member has a record of a short ttl
+        assert max(await comparisons_after(a.leave, [b, *others])) <= 3
+        costs = await comparisons_after(lambda: gossip_network.crash("b"), others)
+        assert min(costs) >= len(others) - 1
 
 
 @pytest.mark.long

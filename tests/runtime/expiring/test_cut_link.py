@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from trio_gossip import open_member
+from trio_gossip.services._expiring import intake
 
 WRITING, READING, BETWEEN = HOSTS = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
 
@@ -16,7 +17,8 @@ async def serve(_name):
 
 
 @pytest.mark.long
-async def test_a_revocation_crosses_a_cut_link_within_three_turns(gossip_network):
+async def test_a_revocation_crosses_a_cut_link_within_three_turns(gossip_network, monkeypatch):
+    monkeypatch.setattr(intake, "COMPARE_SECONDS", 3.0)
     network = gossip_network
     for host in HOSTS:
         network.add_host(host)
@@ -35,7 +37,7 @@ async def test_a_revocation_crosses_a_cut_link_within_three_turns(gossip_network
 
         for turn in range(7):
             revoked.set(f"token {turn}", b"1")
-            await network.run_for(10)
+            await network.run_for(intake.COMPARE_SECONDS)
             if turn >= 2:
                 assert [copy.get(f"token {turn - 2}") for copy in copies] == [b"1"] * 3
 

@@ -210,13 +210,15 @@ async def test_concurrent_flushes_name_a_gap_and_the_next_one_does_not(gossip_ne
 async def test_a_flush_names_a_gap_after_the_log_has_emptied(
     gossip_network, monkeypatch, meanwhile
 ):
+    monkeypatch.setattr(log, "LOG_SECONDS", 15.0)
     async with outrun_subscriber(gossip_network, monkeypatch) as (a, b):
         await trio.sleep(5)
         if meanwhile == "a partition":
             gossip_network.isolate(b)
-            await trio.sleep(log.LOG_SECONDS)
+            await trio.sleep(a.config.reap_time + log.LOG_SECONDS)
             assert len(a.members()) == 2
             gossip_network.heal()
+            await gossip_network.wait_agreed()
         await trio.sleep(2 * log.LOG_SECONDS)
         assert await a.flush_topics() == ("b",)
 

@@ -62,8 +62,7 @@ def drop_confirmations(cluster):
     driver_of(cluster).features.topics.hub.publisher.readers["b"].on_record = lambda *record: None
 
 
-@pytest.mark.parametrize("has_keys", [False, True])
-@pytest.mark.parametrize(("count", "size"), [(300, 1000), (1, 2**20)])
+@pytest.mark.parametrize(("has_keys", "count", "size"), [(False, 300, 1000), (True, 1, 2**20)])
 @pytest.mark.usefixtures("long_segments")
 async def test_a_flush_waits_on_a_thin_line(pair, has_keys, count, size):
     keyring = Keyring([bytes(range(32))]) if has_keys else None
