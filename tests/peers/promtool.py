@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import subprocess
+from functools import cache
 
 import pytest
 import yaml
@@ -32,12 +33,26 @@ def scrape(cluster):
                 yield f"{sample.name}{{{text}}}", float(sample.value)
 
 
-def check_rules(folder, series, *, step="1m", evaluation_interval="1m", **tests):
-    """Run promtool's tests with the alerts, on series that have a value for each step."""
+@cache
+def alert_rules():
+    """Return the rule of each alert, by its name."""
+    (group,) = yaml.safe_load(RULES.read_text())["groups"]
+    return {rule["alert"]: rule for rule in group["rules"]}
+
+
+def check_rules(folder, series, *, step="1m", evaluation_interval="1m", only=None, **tests):
+    """Run promtool's tests with the alerts, on series that have a value for each step.
+
+    If ``only`` names an alert, promtool evaluates no other.
+    """
+    rules = RULES
+    if only:
+        rules = folder / "rules.yaml"
+        rules.write_text(json.dumps({"groups": [{"name": only, "rules": [alert_rules()[only]]}]}))
     case = {"interval": step, "input_series": series, **tests}
     file = folder / "cases.yaml"
-    settings = {"rule_files": [str(RULES)], "evaluation_interval": evaluation_interval}
-    file.write_text(yaml.safe_dump({**settings, "tests": [case]}))
+    settings = {"rule_files": [str(rules)], "evaluation_interval": evaluation_interval}
+    file.write_text(json.dumps({**settings, "tests": [case]}))  # JSON is YAML, and faster to write
     command = ["promtool", "test", "rules", file]
     done = subprocess.run(command, env=os.environ | LAZY_COLLECTOR, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -20,7 +20,8 @@ from trio_gossip.metrics import PREFIX
 pytestmark = [pytest.mark.peers, needs_prometheus]
 
 MINUTES = 17
-LITTLE_GOSSIP = {"probe_interval": 10, "gossip_interval": 5}  # fewer steps to simulate
+LITTLE_GOSSIP = {"probe_interval": 10, "scan_interval": 10, "gossip_interval": 5}
+"""Settings that leave fewer steps to simulate."""
 WORKERS = "role=worker"
 RENDER = Call("render", int, int)
 FEED = StreamCall("feed", int, int)
@@ -198,12 +199,13 @@ async def record(network, situation):
             worker.update_tags({"role": "worker"})
         await network.run_for(30)
         nursery.start_soon(situation, network, web, workers)
+        began = trio.current_time()
         for minute in range(MINUTES + 1):
+            await trio.sleep_until(began + 60 * minute)
             running = [each for each in (web, *workers) if each.config.name in network.running]
             scraped = dict(pair for cluster in running for pair in scrape(cluster))
             for series in values.keys() | scraped.keys():
                 values[series][minute] = str(scraped.get(series, "stale"))
-            await trio.sleep(60)
         nursery.cancel_scope.cancel()
     return [{"series": series, "values": " ".join(each)} for series, each in values.items()]
 

@@ -7,9 +7,8 @@ from random import Random
 from typing import NamedTuple
 
 import pytest
-import yaml
 
-from tests.peers.promtool import RULES, check_rules, expect, needs_prometheus, panel_query
+from tests.peers.promtool import alert_rules, check_rules, expect, needs_prometheus, panel_query
 from trio_gossip.metrics import PREFIX
 
 pytestmark = [pytest.mark.peers, needs_prometheus]
@@ -118,7 +117,8 @@ def split_on_dashboard():
 
 
 def check(folder, series, tests):
-    check_rules(folder, series, step="1s", evaluation_interval="10s", promql_expr_test=tests)
+    options = {"step": "1s", "evaluation_interval": "10s", "only": "GossipSplit"}
+    check_rules(folder, series, promql_expr_test=tests, **options)
 
 
 def check_split_is_reported(folder, series, since):
@@ -162,6 +162,5 @@ def test_running_members_that_are_listed_as_failed_are_a_split_after_a_minute(tm
 
 
 def test_the_dashboard_has_the_expression_of_the_alert():
-    (group,) = yaml.safe_load(RULES.read_text())["groups"]
-    (rule,) = (rule for rule in group["rules"] if rule["alert"] == "GossipSplit")
+    rule = alert_rules()["GossipSplit"]
     assert "".join(rule["expr"].split()) in "".join(panel_query("What is wrong").split())
