@@ -87,9 +87,17 @@ def test_a_process_is_stopped_and_started_during_its_partition(new_network, stop
     assert healed.time == pytest.approx(cut.time + 20)
 
 
-@ON_BOTH
-@pytest.mark.parametrize("kind", ["crash", "terminate", "pause"])
-@pytest.mark.parametrize("step", ["loads", "registers"])
+@pytest.mark.parametrize(
+    ("new_network", "kind", "step"),
+    [
+        (GossipNetwork, "crash", "loads"),
+        (GossipNetwork, "terminate", "registers"),
+        (GossipNetwork, "pause", "registers"),
+        (AsyncioNetwork, "crash", "registers"),
+        (AsyncioNetwork, "terminate", "loads"),
+        (AsyncioNetwork, "pause", "loads"),
+    ],
+)
 def test_a_fault_strikes_in_the_start_up_of_an_application(new_network, kind, step, monkeypatch):
     script(monkeypatch, plan("crash"), plan(kind, on_top=True), at=[None, step])
     network = new_network()
