@@ -120,8 +120,7 @@ async def test_only_different_names_keep_blue_and_green_apart_for_good(
 
     site.network.virtual_address(SERVICE, "10.9.2.1")
     await site.stop(blue[:2])
-    await trio.sleep(30)
-    assert (green[0].name in blue[2].view) == is_merged
+    assert await until(lambda: green[0].name in blue[2].view, 30) == is_merged
 
 
 @pytest.mark.long

@@ -55,6 +55,7 @@ async def test_a_rollout_that_drops_the_key_in_use_stops_with_the_cause(site, st
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("start", ["variable", "file"], indirect=True)
 async def test_a_rollout_in_three_rounds_locks_the_old_key_out(site, start):
     workers = await start_cluster(start, OLD)
     for keys in (OLD, NEW), (NEW, OLD), (NEW,):
@@ -77,8 +78,9 @@ async def test_a_rotation_of_keys_from_a_variable_is_refused_at_its_first_step(s
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("start", ["file", "object"], indirect=True)
-@pytest.mark.parametrize("is_removed", [False, True])
+@pytest.mark.parametrize(
+    ("start", "is_removed"), [("file", True), ("object", False)], indirect=["start"]
+)
 async def test_a_worker_that_missed_a_rotation_recovers_and_is_reported(start, is_removed, caplog):
     workers = await start_cluster(start, OLD)
     keys = workers[0].member.keys

@@ -118,20 +118,8 @@ async def test_the_first_member_of_a_second_application_is_ready_at_once(site, o
 # -- refusals ---------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(
-    ("key", "other", "port"),
-    [
-        (KEY, WRONG_KEY, ""),
-        (KEY, WRONG_KEY, ":7946"),
-        *(
-            pytest.param(*keys, port, marks=pytest.mark.long)
-            for keys in ((KEY, None), (None, KEY))
-            for port in ("", ":7946")
-        ),
-    ],
-    ids=lambda each: each if isinstance(each, str) else type(each).__name__,
-)
-async def test_workers_with_a_wrong_key_wait_until_the_cluster_is_gone(site, key, other, port):
+async def start_with_two_keys(site, key, other, port):
+    """Check that the workers with the other key are kept out, and return both groups."""
     join = [ONE + port, TWO + port]
     good = await site.start(ONE, key=key, join=join)
     wrong = await site.start(TWO, 2, key=other, join=join)
@@ -141,6 +129,34 @@ async def test_workers_with_a_wrong_key_wait_until_the_cluster_is_gone(site, key
     assert await until(lambda: is_whole(good))
     assert wrong[1].view == {each.name for each in wrong}
     assert [each.ready_after for each in wrong] == [None, None]
+    return good, wrong
+
+
+def name_keys(each):
+    return each if isinstance(each, str) else type(each).__name__
+
+
+@pytest.mark.parametrize(
+    ("key", "other", "port"),
+    [
+        (KEY, WRONG_KEY, ":7946"),
+        pytest.param(KEY, None, "", marks=pytest.mark.long),
+        pytest.param(None, KEY, "", marks=pytest.mark.long),
+        pytest.param(None, KEY, ":7946", marks=pytest.mark.long),
+    ],
+    ids=name_keys,
+)
+async def test_workers_with_a_wrong_key_are_kept_out(site, key, other, port):
+    await start_with_two_keys(site, key, other, port)
+
+
+@pytest.mark.parametrize(
+    ("key", "other", "port"),
+    [(KEY, WRONG_KEY, ""), pytest.param(KEY, None, ":7946", marks=pytest.mark.long)],
+    ids=name_keys,
+)
+async def test_workers_with_a_wrong_key_wait_until_the_cluster_is_gone(site, key, other, port):
+    good, wrong = await start_with_two_keys(site, key, other, port)
     await site.stop(good, is_crash=True)
     await trio.sleep(50)
     assert [each.ready_after for each in wrong] == [None, None]

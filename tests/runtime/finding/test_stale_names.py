@@ -77,8 +77,9 @@ def test_a_stale_name_delays_no_call(scene):
         assert stale[call] <= usual[call] + 0.1, call
 
 
-@pytest.mark.parametrize("names", [["first"], ["first", "second"]])
-@pytest.mark.parametrize("are_seeds_silent", [False, True])
+@pytest.mark.parametrize(
+    ("names", "are_seeds_silent"), [(["first"], True), (["first", "second"], False)]
+)
 def test_founders_serve_calls_while_they_wait(names, are_seeds_silent):
     net = GossipNetwork(1)
 

@@ -61,11 +61,11 @@ async def test_a_seed_whose_member_advertises_another_address_is_not_vacant(
     assert (vacant(worker), site.warnings) == ([], {})
 
 
-async def test_a_host_that_has_left_and_an_unused_ip_version_are_not_vacant(site):
+async def test_a_host_that_has_left_and_an_unused_ip_version_are_not_vacant(site, vacant_seconds):
     site.network.set_name("web", *HOSTS)
     one, _, three = [(await site.start(host, join=["web"]))[0] for host in HOSTS]
     await site.stop([three])
-    await trio.sleep(90)
+    await trio.sleep(vacant_seconds + 30)
     assert (vacant(one), site.warnings) == ([], {})
     silence, six = one.member._joiner.finder.finding.silence, Address("fd00::2", 0)
     silence.set_seeds({"web": [Address(TWO, 0), six], "other": [six]}, 0.0)  # the kit lacks IPv6
