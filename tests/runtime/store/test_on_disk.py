@@ -12,8 +12,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.cli.processes import agent, refusal, run, run_python
+from tests.cli.processes import IMPORTS, agent, refusal, run, run_python
 from tests.compatibility.mixed import PATIENCE
+from tests.process.forked import run_forked
 from tests.tiers import slow
 from trio_gossip import Config, ConfigError, open_member, serve_cluster, start_member
 from trio_gossip._bootstrap import member as bootstrap
@@ -181,7 +182,7 @@ with start_member("reader", **options) as reader:
 
 
 def test_a_forked_child_can_use_the_store_that_its_parent_is_writing(path):
-    assert run_python(FORKING, str(path)).stdout == "10\n"
+    assert run_forked(IMPORTS, FORKING, path).stdout == "10\n"
 
 
 FAILING = """
@@ -271,7 +272,7 @@ for use in (lambda: start_member("a", "127.0.0.1:0", store=store), lambda: netwo
 
 @pytest.mark.parametrize("version", ["3.7.17", "none"])
 def test_an_sqlite_that_is_too_old_or_missing_is_named_in_one_line(path, version):
-    done = run_python(WITHOUT_SQLITE, str(path), version)
+    done = run_forked(IMPORTS, WITHOUT_SQLITE, path, version)
     text = f"needs SQLite 3.22 or later, but this Python has {version}"
     assert [text in line for line in done.stdout.splitlines()] == [True] * 4, done
 
@@ -300,7 +301,7 @@ def test_a_store_that_may_not_be_opened_stops_the_start_with_its_owner_and_mode(
     with tempfile.TemporaryDirectory() as folder:  # only its owner can reach tmp_path
         Path(folder, "data").mkdir()
         Path(folder).chmod(0o755)
-        done = run_python(AS_NOBODY, folder, closed)
+        done = run_forked(IMPORTS, AS_NOBODY, folder, closed)
     what = "it" if closed.endswith(".db") else "/data"
     mode = "0700" if os.geteuid() == 0 else "0000"
     text = f"{what} has the owner {os.geteuid()} and the mode {mode}"

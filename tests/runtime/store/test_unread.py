@@ -7,12 +7,19 @@ import trio
 
 from tests.runtime.state_holds import watch_holds
 from tests.runtime.stopping import stop
-from trio_gossip.services._state.catch_up import YOUNG_SECONDS
-from trio_gossip.services._state.wait import WAIT_SECONDS_MAX
 
 STORE = "gossip.db"
-LONG = WAIT_SECONDS_MAX + 15
+LIMIT = 25
+"""Seconds for which a member is young here, and for which it waits for a peer that is fetching."""
+
+LONG = LIMIT + 15
 """Seconds in which every wait with a time limit has ended."""
+
+
+@pytest.fixture(autouse=True)
+def _short_limits(monkeypatch):
+    monkeypatch.setattr("trio_gossip.services._state.catch_up.YOUNG_SECONDS", LIMIT)
+    monkeypatch.setattr("trio_gossip.services._state.wait.WAIT_SECONDS_MAX", LIMIT)
 
 
 class Shop:
@@ -31,14 +38,14 @@ class Shop:
 
         await member.run_once("migration", migration)
 
-    async def check_waiting(self, *members):
+    async def check_waiting(self, *members, seconds=LONG):
         """Check that members wait for as long as the lock lasts, and then have what it hid."""
 
         async def fail_when_ready(member):
             await member.wait_ready()
             raise AssertionError(f"{member.local.name} is ready")
 
-        with trio.move_on_after(LONG):
+        with trio.move_on_after(seconds):
             async with trio.open_nursery() as nursery:
                 for member in members:
                     self._nursery.start_soon(self.migrate, member)
@@ -76,7 +83,7 @@ async def test_a_lone_member_waits_for_its_store_and_says_why(gossip_network, ca
         assert "another process has locked it; this member is not ready until" in text
         assert text in caplog.text
         a.shared.set("late", b"1")
-        await shop.check_waiting(a)
+        await shop.check_waiting(a, seconds=2 * LONG)  # longer than the default limits too
         assert a.trouble() is None
         a = await gossip_network.restart("a")
         assert [each.key for each in a.shared.items()] == ["flag", "late"]
@@ -98,7 +105,7 @@ async def test_newcomers_do_not_take_an_unread_store_for_empty(gossip_network, c
     async with after_a_full_stop(gossip_network) as shop:
         a = await shop.start("a", store=STORE)
         new = await shop.start("new", store=store, join="a")
-        await trio.sleep(YOUNG_SECONDS)
+        await trio.sleep(LIMIT)
         newer = await shop.start("newer", store=store, join="new")
         await shop.check_waiting(a, new, newer)
     assert "this member has no state, and a cannot read its store" in caplog.text
@@ -118,7 +125,7 @@ async def test_an_empty_cluster_that_was_just_founded_waits_too(gossip_network):
 async def test_a_running_empty_cluster_stays_ready_and_supplies_nothing(gossip_network):
     async with after_a_full_stop(gossip_network) as shop:
         others = [await shop.start("x"), await shop.start("y", join="x")]
-        await trio.sleep(YOUNG_SECONDS + 1)
+        await trio.sleep(LIMIT + 1)
         holds = list(map(watch_holds, others))
         a = await shop.start("a", store=STORE, join="x")
         a.shared.set("written while not ready", b"1")
@@ -202,7 +209,7 @@ async def test_a_schedule_of_an_empty_peer_does_not_end_the_wait(gossip_network)
 async def test_a_member_that_has_long_run_alone_stays_ready(gossip_network):
     async with after_a_full_stop(gossip_network) as shop:
         lone = await shop.start("lone")
-        await trio.sleep(YOUNG_SECONDS + 1)
+        await trio.sleep(LIMIT + 1)
         a = await shop.start("a", store=STORE, join="lone")
         await trio.sleep(2)
         assert lone.is_ready is True
