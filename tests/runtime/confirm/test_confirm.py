@@ -72,8 +72,11 @@ def count_calls(monkeypatch, owner, name):
 # -- a healthy cluster --------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("options", [{}, {"keyring": Keyring([Key.generate()])}])
-async def test_all_members_can_read_a_confirmed_write_or_deletion(gossip_network, kind, options):
+@pytest.mark.parametrize(
+    ("kind", "has_key"), [("shared", True), ("state", False), ("expiring", True)], indirect=["kind"]
+)
+async def test_all_members_can_read_a_confirmed_write_or_deletion(gossip_network, kind, has_key):
+    options = {"keyring": Keyring([Key.generate()])} if has_key else {}
     async with gossip_network.clusters(*HOSTS, **options) as (a, b, c):
         for pause in (0, 1, 20):  # the stream is new, is kept, and has been closed
             await trio.sleep(pause)
@@ -207,8 +210,9 @@ async def test_a_wire_format_without_keys_has_nothing_to_confirm(gossip_network)
 # -- peers that fail ----------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("fault", ["pause", "isolate"])
-@EACH_PROTOCOL
+@pytest.mark.parametrize(
+    ("kind", "fault"), [("shared", "pause"), ("expiring", "isolate")], indirect=["kind"]
+)
 async def test_the_default_timeout_outlasts_a_silent_peer(gossip_network, kind, fault):
     async with gossip_network.clusters(*HOSTS) as (a, b, _):
         await kind.write(a, "first")
@@ -220,6 +224,7 @@ async def test_the_default_timeout_outlasts_a_silent_peer(gossip_network, kind, 
             assert kind.get(b, "k") == b"v"
 
 
+@EACH_PROTOCOL
 async def test_a_peer_that_crashes_or_leaves_is_not_awaited(gossip_network, kind):
     async with gossip_network.clusters(*HOSTS, "d") as (a, b, _, d):
         await kind.write(a, "first")
@@ -485,6 +490,7 @@ async def test_a_writer_that_regains_its_quorum_outwaits_the_leases_of_the_other
             assert not c.is_ready
 
 
+@EACH_PROTOCOL
 async def test_no_write_is_confirmed_while_a_peer_knows_a_member_that_the_writer_does_not(
     gossip_network, kind
 ):

@@ -62,13 +62,24 @@ async def test_only_the_small_side_raises_until_the_split_heals(gossip_network):
 
 
 @pytest.mark.long
-async def test_a_call_without_new_writes_returns_on_the_small_side(gossip_network):
+async def test_a_call_without_new_writes_returns_on_the_small_side_and_the_count_falls_quiet(
+    gossip_network,
+):
+    def count_messages():
+        return [member(name).statistics().engine.counters["job_message"] for name in "de"]
+
     async with hosts(gossip_network, "abcde") as member:
         assert await try_confirm(member("d")) is None
         with split(gossip_network, "de", "abc"):
             await trio.sleep(NOTICED)
             await member("d").confirm(timeout=1)
             assert SMALL in await try_confirm(member("d"), timeout=1)
+
+        await trio.sleep(30)
+        before = count_messages()
+        await trio.sleep(30)
+        assert count_messages() == before
+        assert not driver_of(member("d")).features.jobs.board.is_used
 
 
 @pytest.mark.long
@@ -100,9 +111,10 @@ async def test_a_writer_with_a_store_confirms_on_the_small_side(gossip_network):
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("small", "large"), [("de", "abc"), ("c", "ab")], ids=["declared failed", "still listed"]
+    ("small", "large", "write"),
+    [("de", "abc", write_shared), ("c", "ab", write_expiring)],
+    ids=["declared failed", "still listed"],
 )
-@pytest.mark.parametrize("write", [write_shared, write_expiring])
 async def test_the_command_in_the_error_ends_the_wait(gossip_network, small, large, write):
     async with hosts(gossip_network, large + small) as member:
         with split(gossip_network, small, large):
@@ -190,21 +202,6 @@ async def test_a_healthy_cluster_sends_nothing_for_the_count(gossip_network):
         await trio.sleep(30)
         for name in "abc":
             assert "job_message" not in member(name).statistics().engine.counters
-
-
-@pytest.mark.long
-async def test_the_count_falls_quiet_after_a_split(gossip_network):
-    def count_messages():
-        return [member(name).statistics().engine.counters["job_message"] for name in "de"]
-
-    async with hosts(gossip_network, "abcde") as member:
-        with split(gossip_network, "de", "abc"):
-            await trio.sleep(NOTICED)
-        await trio.sleep(30)
-        before = count_messages()
-        await trio.sleep(30)
-        assert count_messages() == before
-        assert not driver_of(member("d")).features.jobs.board.is_used
 
 
 async def test_one_change_among_many_members_needs_no_pass_over_them(

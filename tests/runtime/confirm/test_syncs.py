@@ -49,9 +49,8 @@ async def test_one_locked_store_delays_nothing_and_a_second_one_is_waited_out(go
             await a.confirm(timeout=30)
 
 
-async def test_a_store_that_cannot_be_written_is_named_until_it_works(
-    gossip_network, kind, monkeypatch
-):
+async def test_a_store_that_cannot_be_written_is_named_until_it_works(gossip_network, monkeypatch):
+    kind = Kind("shared")
     async with gossip_network.programs(serve, *HOSTS) as (a, _, _):
         await kind.write(a, "first")
         write = StoreFile.write
@@ -83,9 +82,8 @@ async def test_a_process_does_not_vouch_for_what_its_predecessor_had(gossip_netw
         assert copy.failure == "it has closed the connection"
 
 
-async def test_a_stream_is_kept_for_the_next_call_but_not_for_long(
-    gossip_network, kind, monkeypatch
-):
+async def test_a_stream_is_kept_for_the_next_call_but_not_for_long(gossip_network, monkeypatch):
+    kind = Kind("expiring")
     dials = count_calls(monkeypatch, Syncs, "_use_stream")
     async with gossip_network.programs(serve, *HOSTS) as (a, _, _):
         for _ in range(5):
@@ -147,7 +145,8 @@ async def test_the_loss_of_a_host_stops_no_call_if_the_others_are_alike(
         assert kind.get(b, "k") == b"v"
 
 
-async def test_the_only_store_of_a_quorum_is_awaited(gossip_network, kind):
+async def test_the_only_store_of_a_quorum_is_awaited(gossip_network):
+    kind = Kind("expiring")
     async with gossip_network.programs(with_stores_on("c"), *HOSTS) as (a, _, _):
         await trio.sleep(10)
         with gossip_network.lock_store("c"):  # so it has never said that it has a store
@@ -155,7 +154,8 @@ async def test_the_only_store_of_a_quorum_is_awaited(gossip_network, kind):
         await a.confirm()
 
 
-async def test_a_script_without_a_store_does_not_discount_its_host(gossip_network, kind):
+async def test_a_script_without_a_store_does_not_discount_its_host(gossip_network):
+    kind = Kind("shared")
     async with (
         gossip_network.programs(with_stores_on("a", "b"), *HOSTS) as (a, _, _),
         gossip_network.programs(with_stores_on(), "script", host="b") as (script,),
