@@ -2,7 +2,6 @@
 
 import asyncio
 import signal
-import subprocess
 import sys
 import threading
 from functools import partial
@@ -11,6 +10,8 @@ import pytest
 import trio
 
 from tests.bootstrap.options import QUICK, echo, tls
+from tests.cli.processes import IMPORTS
+from tests.process.forked import run_forked
 from trio_gossip import Address, ConfigError, Key, Keyring, open_member, start_member
 from trio_gossip._bootstrap.security import Security
 from trio_gossip.contrib._member import ProcessMember
@@ -130,8 +131,7 @@ finally:
     "start", ["trio.run(main)", "asyncio.run(main())", "start_member(transport=wait_for_broker)"]
 )
 def test_sigterm_ends_an_opener_that_waits(start):
-    command = [sys.executable, "-c", STOPPED_WHILE_OPENING.format(start=start)]
-    ended = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
+    ended = run_forked(IMPORTS, STOPPED_WHILE_OPENING.format(start=start))
     assert (ended.returncode, ended.stdout, ended.stderr) == (-signal.SIGTERM, "cleaned up\n", "")
 
 
@@ -164,8 +164,7 @@ except TimeoutError:
 @pytest.mark.skipif(sys.platform == "win32", reason="needs SIGTERM and SIGALRM")
 @pytest.mark.parametrize(("name", "code"), [("SIGTERM", -signal.SIGTERM), ("SIGALRM", 3)])
 def test_a_signal_ends_an_opener_even_if_it_does_not_wake_the_main_thread(name, code):
-    command = [sys.executable, "-c", SIGNALLED_IN_ANOTHER_THREAD.format(name=name)]
-    ended = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
+    ended = run_forked(IMPORTS, SIGNALLED_IN_ANOTHER_THREAD.format(name=name))
     assert (ended.returncode, ended.stderr) == (code, "")
 
 

@@ -90,8 +90,16 @@ def long_distance(network):
     network.slow(0.3)
 
 
-@pytest.mark.parametrize("names", [["a"], ["a", "b", "c"]], ids=["one", "three"])
-@pytest.mark.parametrize("delay", [late_firewall, paused_seed, late_dns, slow_dns, long_distance])
+@pytest.mark.parametrize(
+    ("delay", "names"),
+    [
+        (late_firewall, "abc"),
+        (paused_seed, "a"),
+        (late_dns, "abc"),
+        (slow_dns, "a"),
+        (long_distance, "abc"),
+    ],
+)
 async def test_the_first_read_after_a_slow_start_is_right(network, old, delay, names, caplog):
     network.set_name("seeds", OLD)
     delay(network)

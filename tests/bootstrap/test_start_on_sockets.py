@@ -9,8 +9,9 @@ import threading
 import pytest
 import trio
 
-from tests.cli.processes import environment
+from tests.cli.processes import IMPORTS, environment
 from tests.compatibility.mixed import PATIENCE
+from tests.process.forked import run_forked
 from tests.tiers import first_in_ci
 from trio_gossip import open_member, start_member
 from trio_gossip._bootstrap.snapshot import Snapshot
@@ -145,13 +146,13 @@ async def main():
             async with seed, await seed.accept():  # the inner member is starting
                 signal.raise_signal(signal.SIGTERM)
             await trio.sleep(2)  # work that outlasts that start
-            print("finished")
+            print("finished", flush=True)
             return b""
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(outer.ask, "outer", "work", b"")
             async with trio_gossip.open_member("inner", "127.0.0.1:0", join=join):
-                print("began")
+                print("began", flush=True)
 
 trio.run(main)
 """
@@ -160,8 +161,5 @@ trio.run(main)
 @pytest.mark.long
 @pytest.mark.skipif(sys.platform == "win32", reason="needs POSIX signals")
 def test_no_block_begins_after_sigterm_while_another_member_finishes_its_calls():
-    command = [sys.executable, "-uc", NESTED]
-    done = subprocess.run(
-        command, capture_output=True, text=True, env=environment(), timeout=PATIENCE
-    )
+    done = run_forked(IMPORTS, NESTED)
     assert (done.returncode, done.stdout) == (-signal.SIGTERM, "finished\n"), done.stderr

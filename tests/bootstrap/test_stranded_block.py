@@ -3,12 +3,13 @@
 import asyncio
 import json
 import socket
-import subprocess
 import sys
 
 import pytest
 import trio
 
+from tests.cli.processes import IMPORTS
+from tests.process.forked import run_forked
 from trio_gossip import JoinError, PeerUnreachableError, open_member, start_member
 
 pytestmark = pytest.mark.long
@@ -265,6 +266,5 @@ start_member(**json.loads(sys.argv[1])).shared.delete("motd")
 @pytest.mark.sockets
 @pytest.mark.parametrize(("changes", "reports"), [({}, 1), ({"join": []}, 0)], ids=str)
 def test_an_exit_without_close_logs_the_loss_if_the_member_has_seeds(stranded, changes, reports):
-    command = [sys.executable, "-c", UNCLOSED, json.dumps(stranded | changes)]
-    ended = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60)
-    assert ended.stderr.count(LOST) == reports
+    ended = run_forked(IMPORTS, UNCLOSED, json.dumps(stranded | changes))
+    assert (ended.returncode, ended.stderr.count(LOST)) == (0, reports), ended.stderr
