@@ -1,9 +1,6 @@
 """Real processes of ``busy_member.py``, which a test replaces one by one, and their reports."""
 
 import json
-import os
-import subprocess
-import sys
 import threading
 from collections import defaultdict
 from contextlib import ExitStack
@@ -11,7 +8,7 @@ from itertools import permutations
 from pathlib import Path
 
 from tests.compatibility.mixed import PATIENCE
-from tests.compatibility.versions import importing_from
+from tests.project.forked_program import ForkedProgram
 
 PROGRAM = Path(__file__).with_name("busy_member.py")
 
@@ -52,12 +49,8 @@ class BusyCluster(ExitStack):
         with self._changed:
             self.confirmed_before[name] = set(self.all("confirmed"))
             self.reports[name] = defaultdict(list)
-        process = subprocess.Popen(
-            [*self._prefix, sys.executable, PROGRAM, name, json.dumps(options)],
-            cwd=self._folder,
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            env=os.environ | importing_from(code),
+        process = ForkedProgram(
+            PROGRAM, name, json.dumps(options), code=code, cwd=self._folder, prefix=self._prefix
         )
         self.enter_context(process)
         reader = threading.Thread(target=self._read, args=(name, process))
@@ -71,8 +64,7 @@ class BusyCluster(ExitStack):
     def end_traffic(self, name):
         """Make a member finish its calls and writes, but stay in the cluster."""
         process, _ = self._running[name]
-        process.stdin.write(b"\n")
-        process.stdin.flush()
+        print(file=process.stdin, flush=True)
         self._wait(lambda: self.reports[name]["traffic ended"])
 
     def wait_until_not_ready(self, name):

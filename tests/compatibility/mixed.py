@@ -4,14 +4,12 @@ import json
 import os
 import random
 import socket
-import subprocess
-import sys
 import threading
 from contextlib import suppress
 from itertools import cycle, islice
 from pathlib import Path
 
-from tests.compatibility.versions import importing_from
+from tests.project.forked_program import ForkedProgram
 
 PROGRAM = Path(__file__).with_name("reporting_member.py")
 HOST = "127.0.0.1"
@@ -61,13 +59,8 @@ class Life:
         """The metadata and the ``life`` of the member in each ``MemberFailed``."""
         self._changed = changed
         packages = (code / "trio_gossip", code / "transports" / "trio_gossip_transports")
-        self._runs = [("Runs", str(package / "__init__.py")) for package in packages]
-        self._process = subprocess.Popen(
-            [sys.executable, str(PROGRAM), name, self.id, str(port)],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            env=os.environ | importing_from(code),
-        )
+        self._runs = [("Runs", str(package.resolve() / "__init__.py")) for package in packages]
+        self._process = ForkedProgram(PROGRAM, name, self.id, str(port), code=code)
         self._reader = threading.Thread(target=self._read)
         self._reader.start()
 
@@ -89,16 +82,15 @@ class Life:
 
     def kill(self):
         """Kill the process without a graceful leave, if it is still running."""
-        self._process.kill()
-        self.wait()
+        if self._process.returncode is None:
+            self._process.kill()
+            self.wait()
 
     def wait(self):
         """Wait until the process has exited and all its output has been read."""
-        self._process.wait(PATIENCE)
-        self._reader.join()
-        for pipe in (self._process.stdin, self._process.stdout):
-            assert pipe is not None
-            pipe.close()
+        with self._process:
+            self._process.wait(PATIENCE)
+            self._reader.join()
 
     def _read(self):
         for line in self._process.stdout:

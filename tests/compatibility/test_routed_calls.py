@@ -1,7 +1,5 @@
 """Each kind of program uses ``prefer`` and ``wait`` with a real member of the previous release."""
 
-import os
-import sys
 from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
@@ -11,8 +9,9 @@ import pytest
 
 from tests.api.lone import complete
 from tests.compatibility.mixed import PATIENCE
-from tests.compatibility.versions import importing_from, unpack
+from tests.compatibility.versions import unpack
 from tests.drivers import driver_of
+from tests.project.forked_program import ForkedProgram
 from trio_gossip import Call, QuestionRefusedError, open_member, start_member
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -22,8 +21,8 @@ WHO = Call("who", int, str)
 
 
 @pytest.fixture(scope="module")
-def variables(tmp_path_factory):
-    return os.environ | importing_from(unpack(tmp_path_factory.mktemp("old")))
+def old_code(tmp_path_factory):
+    return unpack(tmp_path_factory.mktemp("old"))
 
 
 async def in_loop(method, *args, **options):
@@ -71,7 +70,7 @@ async def check_wait(cluster, call):
 
 
 @pytest.mark.parametrize("kind", ["trio", "asyncio", "threads"])
-def test_calls_prefer_a_member_of_the_previous_release_and_queue_there(kind, variables):
+def test_calls_prefer_a_member_of_the_previous_release_and_queue_there(kind, old_code):
     async def who(_question):
         return b'"new"'
 
@@ -85,10 +84,7 @@ def test_calls_prefer_a_member_of_the_previous_release_and_queue_there(kind, var
                 call = in_loop
             for name in ("who", "only new"):
                 cluster.answers(name)((lambda _: b'"new"') if kind == "threads" else who)
-            command = [sys.executable, SERVER, str(cluster.local.address)]
-            server = await anyio.open_process(command, env=variables)
-            await stack.enter_async_context(server)
-            stack.callback(server.kill)
+            stack.enter_context(ForkedProgram(SERVER, str(cluster.local.address), code=old_code))
 
             with anyio.fail_after(PATIENCE):
                 first = partial(call, tag="zone=far", wait=True)

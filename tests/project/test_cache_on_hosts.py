@@ -1,9 +1,7 @@
 """The manual's read-through cache in real processes, each on its own host."""
 
 import json
-import os
-import subprocess
-import sys
+import signal
 from collections import Counter
 from contextlib import ExitStack
 from pathlib import Path
@@ -11,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.hosts import hosts
-from tests.project.files import ROOT
+from tests.project.forked_program import ForkedProgram
 
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
 
@@ -32,21 +30,12 @@ class Site:
         )
 
     def start(self, name):
-        folders = os.pathsep.join(map(str, [ROOT, ROOT / "transports", ROOT / "docs/examples"]))
         arguments = [self._log, name, ADDRESSES[name], *ADDRESSES.values()]
-        process = subprocess.Popen(
-            [*self.hosts[name].prefix, sys.executable, PROGRAM, *arguments],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            text=True,
-            env=os.environ | {"PYTHONPATH": folders},
-        )
-        self._stack.enter_context(process)
-        self._stack.callback(process.kill)
-        self._processes[name] = process
+        process = ForkedProgram(PROGRAM, *arguments, prefix=self.hosts[name].prefix)
+        self._processes[name] = self._stack.enter_context(process)
 
     def terminate(self, name):
-        self._processes[name].terminate()
+        self._processes[name].send_signal(signal.SIGTERM)
 
     def has_ended(self, name):
         return self._processes[name].poll() is not None

@@ -1,18 +1,17 @@
 """A partition and its healing among real processes with a quorum, DNS names, keys and stores."""
 
 import json
-import os
 import subprocess
-import sys
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
 
 from tests.cli.processes import run
-from tests.compatibility.versions import importing_from, unpack
+from tests.compatibility.versions import unpack
 from tests.hosts import hosts
 from tests.project.files import ROOT
+from tests.project.forked_program import ForkedProgram
 
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
 
@@ -50,16 +49,8 @@ class Site:
         assert run("keygen", "--out", self._keyring).exit_code == 0
 
     def _python(self, prefix, program, *arguments, code=ROOT):
-        process = subprocess.Popen(
-            [*prefix, sys.executable, HERE / program, *arguments],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            text=True,
-            env=os.environ | importing_from(code),
-        )
-        self._stack.enter_context(process)
-        self._stack.callback(process.kill)
-        return process
+        process = ForkedProgram(HERE / program, *arguments, code=code, prefix=prefix)
+        return self._stack.enter_context(process)
 
     def start(self, name, host, *, code=ROOT, **settings):
         """Start a member, and return a function that runs a command of ``revoking_member.py``."""
@@ -80,7 +71,7 @@ class Site:
             assert response, f"{name} has exited during {command!r}"
             return json.loads(response)
 
-        assert Path(do("code")).is_relative_to(code)
+        assert Path(do("code")).parent == (code / "trio_gossip").resolve()
         return do
 
     @contextmanager

@@ -6,8 +6,6 @@ The kit's members take no user's key, so it cannot show that one lacks a key or 
 import os
 import re
 import shlex
-import subprocess
-import sys
 from base64 import b64encode
 from contextlib import ExitStack
 from textwrap import indent
@@ -17,6 +15,7 @@ import pytest
 from tests.compatibility.versions import importing_from
 from tests.hosts import hosts
 from tests.project.files import ROOT
+from tests.project.forked_program import ForkedProgram
 from tests.project.pages import DOCS, code_blocks
 from trio_gossip import Key, Keyring
 
@@ -75,18 +74,14 @@ def start_on_hosts(folder, program, count, **variables):
     """Run a program on each host, and return what each prints once it knows all the others."""
     (folder / "hosts").write_text(NAMES)
     (folder / "program.py").write_text(REPORT_MEMBERS.format(count=count) + program)
-    variables |= importing_from(ROOT)
-    variables["PYTHONPATH"] += os.pathsep + str(DOCS / "examples")
+    variables = os.environ | variables | importing_from(ROOT)
     with ExitStack() as stack:
         processes = []
         for number, host in enumerate(stack.enter_context(hosts(count)), start=1):
             host.move(f"10.0.0.{number + 1}")
-            command = [*host.prefix, *AS_HOST, f"web-{number}", sys.executable, "program.py"]
-            process = subprocess.Popen(
-                command, cwd=folder, env=os.environ | variables, stdout=subprocess.PIPE, text=True
-            )
+            prefix = [*host.prefix, *AS_HOST, f"web-{number}"]
+            process = ForkedProgram("program.py", cwd=folder, env=variables, prefix=prefix)
             processes.append(stack.enter_context(process))
-            stack.callback(process.kill)
         return [process.stdout.readline() for process in processes]
 
 

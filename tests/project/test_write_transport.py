@@ -16,6 +16,7 @@ import pytest
 from unix_transport import open_unix_transport
 
 from tests.project.files import ROOT
+from tests.project.forked_program import ForkedProgram
 from trio_gossip import Key, Keyring
 
 pytestmark = [pytest.mark.long, pytest.mark.sockets]
@@ -72,14 +73,7 @@ class Processes:
         self.failures = []
 
     def start(self, name):
-        process = subprocess.Popen(
-            [sys.executable, Path(__file__).with_name("unix_member.py"), name],
-            cwd=self.folder,
-            env={**os.environ, **ENVIRONMENT},
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            text=True,
-        )
+        process = ForkedProgram(Path(__file__).with_name("unix_member.py"), name, cwd=self.folder)
         self.stack.enter_context(process)
         reader = threading.Thread(target=self.read, args=[process])
         reader.start()
