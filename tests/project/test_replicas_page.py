@@ -32,6 +32,7 @@ def test_the_counter_counts_the_starts_of_real_processes(terminal):
 
     a.press_ctrl_c()
     assert a.wait() == 0
+    terminal.forks = True
     a = terminal.start(start_a)
     wait_for("starts: 3", a)
     wait_for("starts: 3", b)

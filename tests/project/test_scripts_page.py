@@ -8,7 +8,15 @@ import pytest
 
 from tests.project.pages import DOCS
 from tests.project.terminal import PATIENCE
-from trio_gossip import Gap, MemberState, PeerUnreachableError, open_member, start_member
+from trio_gossip import (
+    Gap,
+    Key,
+    Keyring,
+    MemberState,
+    PeerUnreachableError,
+    open_member,
+    start_member,
+)
 
 pytestmark = pytest.mark.long
 
@@ -30,7 +38,7 @@ def options(tmp_path):
     text = SCRIPT.read_text()
     assert ON_LOOPBACK[0] in text
     (tmp_path / SCRIPT.name).write_text(text.replace(*ON_LOOPBACK))
-    assert run(tmp_path, "-m", "trio_gossip", "keygen", "--out", "cluster.keys").returncode == 0
+    Keyring([Key.generate()]).save(tmp_path / "cluster.keys")
     return {"bind": "127.0.0.1:0", "cluster": "shop", "keyring": tmp_path / "cluster.keys"}
 
 

@@ -9,7 +9,9 @@ import pytest
 
 from tests.project.files import ROOT
 from tests.project.pages import DOCS, code_blocks
+from tests.testing.nested_pytest import run_pytest
 
+pytest_plugins = ["pytester"]
 pytestmark = pytest.mark.long
 
 EXAMPLES = ROOT / "docs" / "examples"
@@ -17,33 +19,34 @@ PAGE = (ROOT / "docs" / "testing" / "trio.md").read_text()
 TEST = (EXAMPLES / "test_word_counter.py").read_text()
 
 
-def run_pytest(folder, test, arguments):
+def save_example(folder, test):
     shutil.copy(EXAMPLES / "word_counter.py", folder)
     (folder / "test_word_counter.py").write_text(test)
-    command = [sys.executable, "-m", "pytest", *arguments]
-    return subprocess.run(
-        command, cwd=folder, capture_output=True, text=True, timeout=300, check=False
-    )
 
 
 def test_the_command_of_the_page_prints_what_the_page_shows(tmp_path):
     arguments, summary = re.search(r"\$ pytest (.+)\n.+\n(.+)", PAGE).groups()
-    done = run_pytest(tmp_path, TEST, arguments.split())
+    save_example(tmp_path, TEST)
+    command = [sys.executable, "-m", "pytest", *arguments.split()]
+    done = subprocess.run(
+        command, cwd=tmp_path, capture_output=True, text=True, timeout=300, check=False
+    )
     assert done.returncode == 0, done.stdout
     assert done.stdout.splitlines()[-1].startswith(summary)
 
 
-def test_the_example_fails_with_a_story_if_the_call_is_not_repeated(tmp_path):
-    done = run_pytest(tmp_path, TEST.replace(" again=True,", ""), [])
-    assert done.returncode == 1
-    assert "client loses its call of 'count' on worker-2" in done.stdout
+def test_the_example_fails_with_a_story_if_the_call_is_not_repeated(pytester):
+    save_example(pytester.path, TEST.replace(" again=True,", ""))
+    result = run_pytest(pytester, timeout=300)
+    assert result.ret == 1
+    assert "client loses its call of 'count' on worker-2" in result.stdout.str()
 
 
-def test_the_partition_that_is_placed_by_hand_passes(tmp_path):
+def test_the_partition_that_is_placed_by_hand_passes(pytester):
     blocks = code_blocks((DOCS / "testing/kit.md").read_text(), "python")
     (test,) = [block for block in blocks if "test_a_partition_is_detected" in block]
-    done = run_pytest(tmp_path, test, ["-q", "--gossip-seeds=3"])
-    assert done.stdout.splitlines()[-1].startswith("3 passed")
+    pytester.makepyfile(test)
+    run_pytest(pytester, "--gossip-seeds=3", timeout=300).assert_outcomes(passed=3)
 
 
 TEST_ON_TWO_WORKERS = """
@@ -74,8 +77,9 @@ def test_the_member_is_alone():
 
 
 @pytest.mark.sockets
-def test_the_snippet_gives_each_worker_of_xdist_its_own_cluster(tmp_path):
+def test_the_snippet_gives_each_worker_of_xdist_its_own_cluster(pytester):
     _, snippet = code_blocks((DOCS / "testing/index.md").read_text(), "python")
-    (tmp_path / "conftest.py").write_text(snippet)
-    done = run_pytest(tmp_path, TEST_ON_TWO_WORKERS, ["-n2", "--dist=each"])
-    assert "2 passed" in done.stdout
+    pytester.makeconftest(snippet)
+    pytester.makepyfile(TEST_ON_TWO_WORKERS)
+    result = run_pytest(pytester, "-n2", "--dist=each", plugins="xdist", timeout=300)
+    result.assert_outcomes(passed=2)

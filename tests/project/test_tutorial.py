@@ -9,7 +9,9 @@ import pytest
 from tests.project.files import ROOT, project_files
 from tests.project.terminal import PATIENCE, Terminal, split_session
 from tests.project.tutorial import app_after, blocks
+from tests.testing.nested_pytest import run_pytest
 
+pytest_plugins = ["pytester"]
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
 
@@ -21,9 +23,15 @@ def terminal(tmp_path):
         yield terminal
 
 
+def with_workers(script, count):
+    """Change a script's number of workers. The test of the wheel starts all three."""
+    assert "--workers 3" in script
+    return script.replace("--workers 3", f"--workers {count}")
+
+
 def serve(terminal, step):
     terminal.save("app.py", app_after(step))
-    return terminal.run(blocks(1, "sh")[0])
+    return terminal.run(with_workers(blocks(1, "sh")[0], 2))
 
 
 def wait_for_output(terminal, command, text):
@@ -56,7 +64,7 @@ def test_no_recipe_names_its_store_in_the_code_or_puts_it_in_the_working_directo
 
 def test_steps_1_to_3_keep_a_flag_through_a_restart_that_adds_a_chat_and_a_job(terminal):
     server = serve(terminal, 1)
-    wait_for_output(terminal, "trio-gossip members", "3 of 3")
+    wait_for_output(terminal, "trio-gossip members", "2 of 2")
     assert terminal.curl(GET) == (200, ['{"beta":null}'])
     assert terminal.curl(PUT) == (204, [])
     terminal.curl_until(GET, 200, FLAG)
@@ -65,7 +73,7 @@ def test_steps_1_to_3_keep_a_flag_through_a_restart_that_adds_a_chat_and_a_job(t
 
     serve(terminal, 3)
     assert terminal.curl(GET) == (200, FLAG)
-    wait_for_output(terminal, "trio-gossip members", "3 of 3")
+    wait_for_output(terminal, "trio-gossip members", "2 of 2")
     check_chat(terminal.host)
     wait_for_output(terminal, "trio-gossip jobs", "1 scheduled")
     assert "succeeded" in terminal.start("trio-gossip jobs run report").read_all()
@@ -78,16 +86,16 @@ def test_step_4_passes(terminal):
     assert "5 passed" in terminal.start(blocks(4, "sh")[0]).read_all()
 
 
-def test_step_4_loses_the_flag_in_a_crash_only_without_confirm(terminal):
-    pytest.importorskip("pytest_asyncio")
-    terminal.save("test_app.py", blocks(4, "python")[0].replace("terminate", "crash"))
-    terminal.save("app.py", app_after(4))
-    assert "1 passed" in terminal.start("pytest").read_all()
+def test_step_4_loses_the_flag_in_a_crash_only_without_confirm(pytester):
+    pytest.importorskip("fastapi")
+    pytester.makepyfile(test_app=blocks(4, "python")[0].replace("terminate", "crash"))
+    pytester.makepyfile(app=app_after(4))
+    run_pytest(pytester, plugins="asyncio").assert_outcomes(passed=1)
 
-    terminal.save("app.py", app_after(4).replace("    await app.state.cluster.confirm()\n", ""))
-    printed = terminal.start("pytest").read_all()
-    assert "1 failed" in printed
-    assert "{'beta': None}" in printed
+    pytester.makepyfile(app=app_after(4).replace("    await app.state.cluster.confirm()\n", ""))
+    result = run_pytest(pytester, plugins="asyncio")
+    result.assert_outcomes(failed=1)
+    assert "{'beta': None}" in result.stdout.str()
 
 
 def test_steps_5_to_7_join_three_hosts_and_stop_a_deploy_with_a_wrong_key(terminal, tmp_path):
@@ -98,7 +106,6 @@ def test_steps_5_to_7_join_three_hosts_and_stop_a_deploy_with_a_wrong_key(termin
     hosts = {"10.0.0.1": terminal.host, "10.0.0.2": other.host, "10.0.0.3": third.host}
     script = re.sub(r"10\.0\.0\.\d", lambda found: hosts[found[0]], blocks(6, "sh")[0])
     script = script.replace("unset TRIO_GOSSIP_BIND", "export TRIO_GOSSIP_BIND=127.0.0.1")
-    script = script.replace("--workers 3", "--workers 2")
     script = script.replace('sudo install -d -o "$USER" /', "mkdir -p ~/").replace("=/var", "=var")
     assert "\nexport TRIO_GOSSIP_BIND=" in script, "the test must stay on loopback"
     ((ready, _),) = split_session(blocks(7, "console")[0].replace("10.0.0.1", "127.0.0.1"))
@@ -108,10 +115,11 @@ def test_steps_5_to_7_join_three_hosts_and_stop_a_deploy_with_a_wrong_key(termin
     wrong, right = (each.folder.joinpath("cluster.keys").read_text() for each in (other, terminal))
     for each in (other, third):
         each.save("cluster.keys", right)
-    terminal.run(script)
-    third.run(script)
+    for each in (terminal, third):
+        each.run(with_workers(script, 1))
+    script = with_workers(script, 2)
     server = other.run(script)
-    wait_for_output(terminal, "trio-gossip members", "6 of 6")
+    wait_for_output(terminal, "trio-gossip members", "4 of 4")
     terminal.curl(PUT)
     other.curl_until(GET, 200, FLAG)
     check_chat(terminal.host, other.host)

@@ -71,6 +71,7 @@ def test_steps_1_and_2_crawl_a_site_with_one_worker(terminal):
     worker.expect(*shown)
     crawl, shown = run_session(terminal, blocks(2, "console")[1])
     assert crawl.read_all().splitlines() == shown
+    terminal.forks = True
     missing = terminal.start("python crawl.py http://127.0.0.1:8000/missing/")
     assert missing.read_all().endswith("/missing/ failed: HTTPStatusError")
 
@@ -103,6 +104,7 @@ def test_steps_5_and_6_keep_a_stranger_out_and_survive_a_kill(terminal, capfd):
         name = command.split()[-1]
         workers[name] = terminal.run(exports + command)
         workers[name].expect(f"{name} is ready")
+        terminal.forks = True
     stranger = terminal.start("python crawl.py http://127.0.0.1:8000/", unset="TRIO_GOSSIP_KEYRING")
 
     before = check_crawl(terminal, blocks(6, "console")[0])

@@ -13,6 +13,9 @@ pytestmark = [pytest.mark.sockets, pytest.mark.long]
 WORKERS = 2
 URL = "http://127.0.0.1:8000/flags"
 
+IMPORTS = "import fastapi; from trio_gossip import open_member"
+"""What gunicorn imports once, so that each worker need not."""
+
 REPORT = """
 
 @asynccontextmanager
@@ -51,7 +54,7 @@ def test_flags_survive_sighup_a_full_restart_and_sigkill_of_all_workers(tmp_path
         pytest.importorskip(package)
     with Terminal(tmp_path) as terminal:
         terminal.save("app.py", app_after(1) + REPORT)
-        terminal.save("gunicorn.conf.py", "import fastapi")  # once, and not in each worker
+        terminal.save("gunicorn.conf.py", IMPORTS)
         server = start(terminal)
         expect_workers(server, "")
 

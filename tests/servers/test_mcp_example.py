@@ -88,13 +88,13 @@ async def add_worker_during_call(site, server):
     progress = asyncio.Queue()
     async with site.connect("legacy") as client:
         session = site.responses[0].headers[HEADER]
-        (result,) = await site.count_through(3, client)
+        (result,) = await site.count_through(2, client)
         call = client.call_tool("hold", progress_callback=lambda *step: progress.put(step))
         held = asyncio.create_task(call)
         await progress.get()
         server.process.send_signal(signal.SIGTTIN)
         await asyncio.to_thread(server.expect, "ready")
-        assert await site.count_through(4, client) == {result}
+        assert await site.count_through(3, client) == {result}
         assert not held.done()
         await client.call_tool("release")
         return session, (await held).content[0].text
@@ -130,7 +130,7 @@ def test_every_worker_serves_a_session_until_its_own_worker_is_gone(tmp_path):
     with Terminal(tmp_path) as terminal:
         for path in map(ROOT.joinpath, FILES.split()):
             terminal.save(path.name, path.read_text())
-        server = terminal.start("uvicorn mcp_site:app --workers 3 --no-access-log")
-        server.expect("ready", "ready", "ready")
+        server = terminal.start("uvicorn mcp_site:app --workers 2 --no-access-log")
+        server.expect("ready", "ready")
         assert terminal.curl("curl http://127.0.0.1:8000/mcp")[0] == 401
         asyncio.run(drive(Site(f"http://{terminal.host}:8000/mcp"), server))

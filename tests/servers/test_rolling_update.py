@@ -1,8 +1,7 @@
 """Three uvicorn servers with calls and jobs are restarted one by one."""
 
 import os
-import subprocess
-import sys
+import signal
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -11,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.process.forked import Forked
 from trio_gossip import GossipError, start_member
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
@@ -36,17 +36,15 @@ class Deployment:
         (folder / "log").touch()
 
     def start(self, name):
-        path = os.pathsep.join([str(Path(__file__).parent), *sys.path])
-        variables = {"NAME": name, "SEED": str(self.client.local.address), "PYTHONPATH": path}
-        command = [sys.executable, "-m", "uvicorn", "--port=0", "--log-level=warning"]
-        process = subprocess.Popen(
-            [*command, "rolling:asgi"], cwd=self.folder, env=os.environ | variables
-        )
+        variables = {"NAME": name, "SEED": str(self.client.local.address)}
+        options = ["--port=0", "--log-level=warning", f"--app-dir={Path(__file__).parent}"]
+        imports = "import os, uvicorn; from trio_gossip import open_member"
+        main = f"os.chdir({str(self.folder)!r}); uvicorn.main()"
+        process = Forked(imports, main, *options, "rolling:asgi", env=os.environ | variables)
         self.processes[name] = self.stack.enter_context(process)
-        self.stack.callback(process.kill)
 
     def stop(self, name):
-        self.processes[name].terminate()
+        self.processes[name].send_signal(signal.SIGTERM)
         self.processes[name].wait(SOON)
         assert self.client.member(name).state == "left"
 
