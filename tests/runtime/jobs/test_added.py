@@ -113,7 +113,9 @@ async def test_a_member_has_each_job_once_and_adds_none_after_its_end(gossip_net
 
 
 @pytest.mark.long
-async def test_a_singleton_that_raises_is_offered_again_after_a_growing_pause(alone, caplog):
+async def test_a_singleton_that_raises_is_offered_again_after_a_growing_pause(
+    gossip_network, caplog
+):
     starts = []
 
     async def consume():
@@ -121,8 +123,9 @@ async def test_a_singleton_that_raises_is_offered_again_after_a_growing_pause(al
         await trio.sleep(100 if len(starts) == 9 else 0)
         raise SystemExit(3) if len(starts) % 2 else ConnectionError
 
-    alone.add_singleton("job", consume)
-    await trio.sleep(290)
+    async with gossip_network.clusters("a") as (a,):
+        a.add_singleton("job", consume)
+        await trio.sleep(290)
     pauses = [round(later - earlier) for earlier, later in pairwise(starts)]
     assert pauses[:10] == [1, 2, 4, 8, 16, 32, 60, 60, 101, 2]
     assert "offers it again after a pause" in caplog.text

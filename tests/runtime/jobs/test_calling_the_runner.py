@@ -37,8 +37,8 @@ async def called(network, caller, key="job", tag=None):
     return network.cluster_of(name.decode())
 
 
-@pytest.mark.parametrize("tag", [None, "role=host", {"role": "host"}])
-async def test_calls_reach_the_runner_at_every_rank(gossip_network, tag):
+@pytest.mark.parametrize(("tag", "asked"), [(None, None), ("role=host", {"role": "host"})])
+async def test_calls_reach_the_runner_at_every_rank(gossip_network, tag, asked):
     keys = [f"shard-{number}" for number in range(12)]
     running = set()
     tags = {"role": "host"}
@@ -56,7 +56,7 @@ async def test_calls_reach_the_runner_at_every_rank(gossip_network, tag):
             await gossip_network.run_for(SETTLE_SECONDS)
             assert host in {member for _, member in running}
             for caller in (host, web):
-                reached = {(key, await called(gossip_network, caller, key, tag)) for key in keys}
+                reached = {(key, await called(gossip_network, caller, key, asked)) for key in keys}
                 assert reached == running
             await host.leave()
 

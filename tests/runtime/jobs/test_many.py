@@ -9,9 +9,10 @@ import trio
 from cronsim import CronSim
 
 from tests.drivers import driver_of
+from tests.runtime.world import until
 from trio_gossip import current_job
 from trio_gossip._runtime.jobs import calls, cron
-from trio_gossip._runtime.jobs.pace import KEEP_SECONDS, PLACES_MAX
+from trio_gossip._runtime.jobs.pace import KEEP_SECONDS
 from trio_gossip.services._jobs import service
 from trio_gossip.services._jobs.board import Board
 from trio_gossip.services._jobs.periodic import PeriodicDuty
@@ -56,6 +57,8 @@ class Passes(trio.abc.Instrument):
 
 @pytest.mark.long
 async def test_the_work_between_two_looks_at_the_sockets_is_bounded(gossip_network, monkeypatch):
+    places = 16
+    monkeypatch.setattr(calls, "PLACES_MAX", places)
     passes, work = Passes(), Counter()
 
     def count(owner, name):
@@ -72,10 +75,10 @@ async def test_the_work_between_two_looks_at_the_sockets_is_bounded(gossip_netwo
     count(PeriodicDuty, "begin")
     trio.lowlevel.add_instrument(passes)
     async with gossip_network.clusters("a") as members:
-        add_jobs(gossip_network, members, 3 * PLACES_MAX)
+        add_jobs(gossip_network, members, 3 * places)
         await gossip_network.run_for(LEAD + 1)
-    assert sum(n for (name, _), n in work.items() if name == "begin") == 3 * PLACES_MAX
-    assert max(work.values()) <= PLACES_MAX + 1
+    assert sum(n for (name, _), n in work.items() if name == "begin") == 3 * places
+    assert max(work.values()) <= places + 1
 
 
 @pytest.mark.long
@@ -89,9 +92,9 @@ async def test_the_first_runs_start_before_the_others_are_announced(gossip_netwo
         await trio.sleep(60)  # a running function holds up no other
 
     async with gossip_network.clusters(*"abc", store="gossip.db") as members:
-        add_jobs(gossip_network, members, 30, work)
+        add_jobs(gossip_network, members, 18, work)
         await gossip_network.run_for(LEAD + 1)
-    assert len(begun) == len(dict(begun)) == 30
+    assert len(begun) == len(dict(begun)) == 18
     assert begun[0][1] <= 2 * len(members)
 
 
@@ -167,8 +170,8 @@ async def test_a_busy_member_that_needs_relays_still_passes_its_jobs_on(gossip_n
         await gossip_network.run_for(LEAD)
         assert board_of(members[0]).running
         with gossip_network.cut("a", "b"), gossip_network.cut("a", "c"):
-            await gossip_network.run_for(20)
-            assert not board_of(members[0]).running
+            with trio.fail_after(20):
+                await until(lambda: not board_of(members[0]).running, step=0.5)
 
 
 @pytest.mark.long

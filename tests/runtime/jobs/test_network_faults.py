@@ -8,6 +8,7 @@ import trio
 
 from tests.runtime.jobs.migration import Migration
 from trio_gossip import JoinError
+from trio_gossip.services._jobs import service
 
 pytestmark = pytest.mark.long
 
@@ -17,7 +18,11 @@ def warnings_in(caplog):
 
 
 @pytest.mark.parametrize("is_slow", [False, True])
-async def test_a_job_moves_once_during_a_fault_and_then_returns(gossip_network, is_slow):
+async def test_a_job_moves_once_during_a_fault_and_then_returns(
+    gossip_network, monkeypatch, is_slow
+):
+    monkeypatch.setattr(service, "ROUTE_SECONDS", 15)
+    monkeypatch.setattr(service, "RECHECK_SECONDS", 5)
     fault = partial(gossip_network.slow, 0.9) if is_slow else gossip_network.cut
     runners = []
 
@@ -33,12 +38,12 @@ async def test_a_job_moves_once_during_a_fault_and_then_returns(gossip_network, 
         await trio.sleep(10)
         with fault(source=owner, target=third), fault(source=owner, target=fourth):
             owner.add_singleton("other", trio.sleep_forever)  # so that it has something to send
-            await trio.sleep(70)
+            await trio.sleep(2 * service.ROUTE_SECONDS + service.RECHECK_SECONDS)
             assert runners == [owner, second]
-        await trio.sleep(45)
+        await trio.sleep(service.ROUTE_SECONDS + service.RECHECK_SECONDS + 5)
         assert runners == [owner, second, owner]
         sent = owner.statistics().engine.counters["job_message"]
-        await trio.sleep(65)
+        await trio.sleep(2 * service.ROUTE_SECONDS + 5)
         assert owner.statistics().engine.counters["job_message"] == sent
 
 

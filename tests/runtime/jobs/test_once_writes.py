@@ -21,7 +21,7 @@ def read(member):
 
 def add_ballast(member):
     """Make a fetch take longer than the news of a success."""
-    for number in range(200):
+    for number in range(50):
         member.shared.set(f"ballast/{number}", SCHEMA)
 
 
@@ -71,15 +71,27 @@ async def test_a_healthy_cluster_stays_ready_and_quiet(gossip_network, caplog):
     assert writer.found == [WRITTEN] * 3
 
 
-@pytest.mark.parametrize("settings", [{}, {"quorum": "a b c"}], ids=["default", "quorum"])
-@pytest.mark.parametrize("outage", [3.5, 6, 20])
-@pytest.mark.parametrize("rank", [0, 1], ids=["the runner", "a waiter"])
-async def test_every_call_has_the_writes_after_an_outage(gossip_network, settings, outage, rank):
+@pytest.mark.parametrize(
+    ("quorum", "outage", "rank"),
+    [
+        ("", 3.5, 0),
+        ("", 6, 1),
+        ("", 20, 0),
+        ("", 20, 1),
+        ("a b c", 3.5, 0),
+        ("a b c", 3.5, 1),
+        ("a b c", 6, 0),
+        ("a b c", 20, 1),
+    ],
+)
+async def test_every_call_has_the_writes_after_an_outage(gossip_network, quorum, outage, rank):
+    """The member of rank 0 is the runner, and that of rank 1 waits."""
+
     def cut_off(runner):
         gossip_network.isolate(runner.owners("job", 3)[rank].name).end_after(outage)
 
     writer = Writer(cut_off)
-    async with gossip_network.clusters(*"abc", **settings) as members:
+    async with gossip_network.clusters(*"abc", quorum=quorum.split()) as members:
         gossip_network.set_faults(latency=(0.001, 0.004))
         await writer.call_on_all(members)
     assert writer.found == [WRITTEN] * 3

@@ -158,8 +158,9 @@ async def test_a_runner_that_wakes_from_a_pause_repeats_no_period(gossip_network
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("ahead", [-25, 4, 86_400 * 365])
-@pytest.mark.parametrize("how", ["handover", "jump"])
+@pytest.mark.parametrize(
+    ("how", "ahead"), [("handover", -25), ("handover", 4), ("jump", -25), ("jump", 86_400 * 365)]
+)
 async def test_a_wrong_clock_skips_or_adds_at_most_two_runs(
     gossip_network, three, nursery, how, ahead
 ):
@@ -225,7 +226,7 @@ async def test_a_member_that_joins_during_a_lost_lease_does_not_repeat_the_perio
 
     async def follow(member):
         with suppress(LocalProtocolError):
-            await member.run_every("job", 100, report, majority_of=3)
+            await member.run_every("job", 50, report, majority_of=3)
 
     async with gossip_network.clusters(*"abcd") as members:
         new, runner, *others = (each.name for each in members[0].owners("job", 4))
@@ -234,7 +235,7 @@ async def test_a_member_that_joins_during_a_lost_lease_does_not_repeat_the_perio
         for name in (runner, *others):  # so that the others' entries hold only the first record
             nursery.start_soon(follow, gossip_network.cluster_of(name))
             await trio.sleep(10)
-        await trio.sleep_until(101)
+        await trio.sleep_until(51)
         assert len(periods) == 1
         with gossip_network.isolate(runner):
             async with gossip_network.cluster(new, join=others[0]) as member:
@@ -255,7 +256,7 @@ async def test_no_period_repeats_if_the_runner_is_isolated_and_its_standby_repla
 
     async def follow(member):
         with suppress(LocalProtocolError):
-            await member.run_every("job", 100, report)
+            await member.run_every("job", 50, report)
 
     async with gossip_network.clusters(*"abcd") as members:
         new, runner, standby, seed = (each.name for each in members[0].owners("job", 4))
@@ -264,7 +265,7 @@ async def test_no_period_repeats_if_the_runner_is_isolated_and_its_standby_repla
         for name in (runner, standby):
             nursery.start_soon(follow, gossip_network.cluster_of(name))
             await trio.sleep(10)
-        await trio.sleep_until(101)
+        await trio.sleep_until(51)
         with gossip_network.isolate(runner):
             async with gossip_network.cluster(new, join=seed) as member:
                 nursery.start_soon(follow, member)

@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from tests.runtime.scripted_cluster import ScriptedCluster
+from tests.runtime.world import until
 from trio_gossip import ClusterStoppedError, open_member
 from trio_gossip._runtime.jobs.reports import REPEATS_NAMED_MAX, REPEATS_SECONDS
 from trio_gossip._runtime.jobs.run import RunState
@@ -79,7 +80,8 @@ async def test_a_doubled_period_is_reported_if_the_latency_varies(gossip_network
         assert repeats(*members) == 0
         with gossip_network.partition(["a", "b"], ["c", "d"]):
             await trio.sleep(30)
-        await trio.sleep(20)
+        with trio.fail_after(20):
+            await until(lambda: repeats(*members), step=0.5)
     assert re.search("the job 'report' (has run twice for 20|has had two runners)", caplog.text)
 
 

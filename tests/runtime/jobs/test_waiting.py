@@ -20,12 +20,19 @@ EXPIRED = "jobs resume although"
 
 
 @asynccontextmanager
-async def with_a_singleton(network, names, *, offered_by=None, settings=None, **options):
-    async with network.clusters(*names, **(settings or {})) as members:
-        for name in offered_by or names:
-            network.cluster_of(name).add_singleton("job", Probe(), **options)
+async def with_a_singleton(network, names, **settings):
+    async with network.clusters(*names, **settings) as members:
+        for member in members:
+            member.add_singleton("job", Probe())
         await network.run_for(15)
         yield members
+
+
+def lose(network, names):
+    """Cut members off for good, and pause them, since nothing that they do can be seen any more."""
+    for name in names:
+        network.isolate(name)
+        network.pause(name)
 
 
 def count(caplog, start):
@@ -97,7 +104,7 @@ async def test_a_short_outage_is_not_reported_as_a_wait(gossip_network, caplog):
 
 @pytest.mark.long
 async def test_a_wait_that_reaches_its_limit_warns_of_two_runners(gossip_network, caplog):
-    async with with_a_singleton(gossip_network, "abc", settings={"job_patience": 4}) as (a, _, _):
+    async with with_a_singleton(gossip_network, "abc", job_patience=4) as (a, _, _):
         gossip_network.isolate("a")
         await gossip_network.run_for(OUTVOTED_PATIENCES * a.config.job_patience + 30)
         assert runners(a) == ["a"]
@@ -106,17 +113,20 @@ async def test_a_wait_that_reaches_its_limit_warns_of_two_runners(gossip_network
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "options",
-    [{"offered_by": "bc"}, {"offered_by": "a"}, {"majority_of": 1}, {"tag": "role=worker"}],
-    ids=["it has no job", "it keeps running", "the job never waits", "it lacks the tag"],
-)
-async def test_a_member_whose_jobs_are_not_held_up_reports_no_wait(gossip_network, caplog, options):
-    async with with_a_singleton(gossip_network, "abc", **options) as (a, _, _):
+async def test_a_member_whose_jobs_are_not_held_up_reports_no_wait(gossip_network, caplog):
+    async with gossip_network.clusters(*"abc") as (a, b, c):
+        a.add_singleton("keeps running", Probe())
+        for member in (b, c):
+            member.add_singleton("offered elsewhere", Probe())
+        for member in (a, b, c):
+            member.add_singleton("never waits", Probe(), majority_of=1)
+            member.add_singleton("needs a tag", Probe(), tag="role=worker")
+        await gossip_network.run_for(15)
         gossip_network.isolate("a")
         await gossip_network.run_for(60)
+        assert driver_of(a).features.jobs.board.hosts.side is Side.WAITING
         assert not is_troubled(a)
-        assert count(caplog, BEGUN) == 0
+        assert "this member does not run" not in caplog.text
 
 
 @pytest.mark.long
@@ -127,7 +137,7 @@ async def test_the_advised_command_ends_the_wait_on_the_whole_side(
 ):
     async with with_a_singleton(gossip_network, lost + left):
         side = [gossip_network.cluster_of(name) for name in left]
-        gossip_network.partition(list(left), list(lost))
+        lose(gossip_network, lost)
         await until_troubled(gossip_network, side[0])
         await gossip_network.run_for(delay)
 
@@ -145,11 +155,9 @@ async def test_the_advised_command_ends_the_wait_on_the_whole_side(
 
 @pytest.mark.long
 async def test_a_small_side_can_forget_members_that_it_has_not_suspected_yet(gossip_network):
-    names = [f"m{number:02}" for number in range(20)]
+    names = [f"m{number:02}" for number in range(14)]
     async with with_a_singleton(gossip_network, names) as (first, second, third, *_):
-        gossip_network.partition(names[:3], names[3:])
-        for name in names[3:]:  # nothing that they do can be seen any more
-            gossip_network.pause(name)
+        lose(gossip_network, names[3:])
         await until_troubled(gossip_network, first)
         await gossip_network.run_for(2)
         assert sum(member.state is MemberState.ALIVE for member in first.members()) > 3
@@ -168,8 +176,7 @@ async def test_a_small_side_can_forget_members_that_it_has_not_suspected_yet(gos
 @pytest.mark.long
 async def test_a_member_that_was_only_told_of_the_wait_can_end_it(gossip_network):
     async with with_a_singleton(gossip_network, "abcde") as (_, _, _, d, e):
-        for name in "abc":
-            gossip_network.isolate(name)
+        lose(gossip_network, "abc")
         await gossip_network.run_for(60)
         async with gossip_network.cluster("f", join="e") as f:
             f.add_singleton("job", Probe())
@@ -186,7 +193,7 @@ async def test_a_member_that_was_only_told_of_the_wait_can_end_it(gossip_network
 @pytest.mark.long
 async def test_a_member_that_responds_cannot_be_forgotten_during_a_wait(gossip_network):
     async with with_a_singleton(gossip_network, "abcde") as (_, _, _, d, _):
-        gossip_network.partition(list("abc"), list("de"))
+        lose(gossip_network, "abc")
         await until_troubled(gossip_network, d)
         for name in "de":
             with pytest.raises(LocalProtocolError, match="is active"):

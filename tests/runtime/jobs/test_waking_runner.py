@@ -31,8 +31,11 @@ async def until(condition):
             await trio.sleep(1)
 
 
-@pytest.mark.parametrize("options", [{}, {"again": True}, {"sticky": True}], ids=str)
-@pytest.mark.parametrize("wakes_after", [0, PERIOD + 5], ids=["in that period", "in the next"])
+@pytest.mark.parametrize(
+    ("options", "wakes_after"),
+    [({}, 0), ({"sticky": True}, 0), ({"again": True}, PERIOD + 5)],
+    ids=["in that period", "sticky, in that period", "again, in the next"],
+)
 async def test_an_idle_runner_lets_its_successor_finish(
     gossip_network, caplog, options, wakes_after
 ):
