@@ -14,10 +14,13 @@ from trio_gossip_transports import MemoryNetwork
 NAMES = ["web-1", "web-2", "web-3"]
 BRIDGE = "172.17.0.1"
 LINK_LOCAL = ["fe80::1", "fe80::2", "169.254.0.9"]
+LOOKUP_SECONDS = 5
+"""Seconds between two lookups of a host that responds, shortened for these tests."""
 
 
 @pytest.fixture
-def network(gossip_network):
+def network(gossip_network, monkeypatch):
+    monkeypatch.setattr("trio_gossip.services._quorum.hosts.LOOKUP_SECONDS", LOOKUP_SECONDS)
     for position, name in enumerate(NAMES):
         # After an outage, the names thus return one by one.
         gossip_network.set_name(name, HOSTS[position], delay=0.1 * position)
@@ -32,16 +35,27 @@ async def test_neither_an_outage_of_dns_nor_its_end_changes_a_vote(network, capl
         with ExitStack() as outage:
             for name in NAMES:
                 outage.enter_context(network.unresolvable(name))
-            await network.run_for(40)
+            await network.run_for(LOOKUP_SECONDS + 10)
         await network.run_for(5)
         assert "quorum" not in caplog.text
+
+
+@pytest.mark.long
+async def test_an_outage_of_dns_stops_nobody_even_if_the_name_seems_gone(network):
+    async with site(network, (1, 1), ["web-1"]) as members:
+        with network.unresolvable("web-1", temporary=True):
+            await network.run_for(LOOKUP_SECONDS + LEASE + 2)
+            assert members["b0"].is_ready
+        with network.unresolvable("web-1"):
+            await network.run_for(LOOKUP_SECONDS + LEASE + 2)
+            assert all(member.is_ready for member in members.values())
 
 
 @pytest.mark.long
 async def test_a_deleted_name_loses_its_vote_although_its_address_responds(network):
     async with site(network, (1, 1, 1), NAMES) as members:
         network.set_name("web-3")
-        await network.run_for(31)
+        await network.run_for(LOOKUP_SECONDS + 1)
         network.partition(HOSTS[:1], HOSTS[1:])
         await network.run_for(LEASE)
         assert not any(member.is_ready for member in members.values())
@@ -52,8 +66,9 @@ async def test_a_second_host_with_the_referees_answer_stops_in_a_partition(netwo
     async with site(network, (1, 1), ["web-1"]) as members:
         network.set_name("web-1", HOSTS[0], "169.254.0.9")
         network.partition(HOSTS[:1], HOSTS[1:2])
-        for _ in range(12):
-            await network.run_for(LEASE)
+        await network.run_for(LEASE - 1)
+        for _ in range(LOOKUP_SECONDS + 6):
+            await network.run_for(1)
             assert members["a0"].is_ready is True
             assert members["b0"].is_ready is False
 

@@ -148,18 +148,6 @@ async def test_a_member_is_ready_when_it_has_opened_beside_its_referee(gossip_ne
     assert was_ready == [True]
 
 
-@pytest.mark.long
-async def test_an_outage_of_dns_stops_nobody_even_if_the_name_seems_gone(gossip_network):
-    gossip_network.set_name("referee", HOSTS[0])
-    async with site(gossip_network, (1, 1), ["referee"]) as members:
-        with gossip_network.unresolvable("referee", temporary=True):
-            await gossip_network.run_for(35)
-            assert members["b0"].is_ready
-        with gossip_network.unresolvable("referee"):
-            await gossip_network.run_for(35)
-            assert all(member.is_ready for member in members.values())
-
-
 async def test_a_name_of_the_own_host_may_resolve_to_loopback(gossip_network):
     gossip_network.set_name("own-name", "127.0.1.1")
     async with gossip_network.clusters("a", quorum=["own-name"]) as (member,):
