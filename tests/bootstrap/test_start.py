@@ -277,3 +277,16 @@ async def test_a_bad_start_timeout_is_refused(gossip_network, value, error):
     with pytest.raises(error, match="start_timeout"):
         async with open_member("a", start_timeout=value):
             pytest.fail("the block has begun")
+
+
+async def test_a_member_that_has_left_does_not_say_that_it_retries_its_seeds(
+    gossip_network, caplog
+):
+    async with gossip_network.cluster("seed") as seed:
+        gossip_network.isolate("seed")
+        # This wire has no keys to wait for, so the block begins before the join has ended.
+        async with open_member("a", join=[seed.local.address], wire="memberlist") as a:
+            assert "no seed has responded yet" in caplog.text
+            await a.leave()
+            await gossip_network.run_for(2 * a.config.stream_timeout)
+    assert "retrying" not in caplog.text
