@@ -5,7 +5,7 @@ test's program continues from there in a child. It has its own streams, argument
 working directory, gets signals, and ends through the interpreter's usual shutdown.
 
 Start a new Python instead if a test is about imports, or about anything else that a child inherits,
-such as its user or its namespaces.
+such as its user. ``tests/project/forked_program.py`` forks a program into other namespaces.
 """
 
 import atexit
