@@ -112,11 +112,15 @@ def cases_for(backend):
     """Yield each method with each outcome. The forms take turns, in another order on each backend.
 
     So every backend meets each form with each method, and every possible case runs on some backend.
+    Each form raises its own errors about a response, so those outcomes get all forms.
     """
     for row, outcome in enumerate(OUTCOMES, BACKENDS.index(backend)):
         for turn, method in enumerate(METHODS, row):
-            if forms := [form for form in FORMS if is_possible(method, form, outcome)]:
-                yield method, forms[turn % len(forms)], outcome
+            forms = [form for form in FORMS if is_possible(method, form, outcome)]
+            if forms and outcome not in ("unsendable", "unfit response"):
+                forms = [forms[turn % len(forms)]]
+            for form in forms:
+                yield method, form, outcome
 
 
 class Pair:

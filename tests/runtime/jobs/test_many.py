@@ -9,7 +9,6 @@ import trio
 from cronsim import CronSim
 
 from tests.drivers import driver_of
-from tests.runtime.world import until
 from trio_gossip import current_job
 from trio_gossip._runtime.jobs import calls, cron
 from trio_gossip._runtime.jobs.pace import KEEP_SECONDS
@@ -170,8 +169,8 @@ async def test_a_busy_member_that_needs_relays_still_passes_its_jobs_on(gossip_n
         await gossip_network.run_for(LEAD)
         assert board_of(members[0]).running
         with gossip_network.cut("a", "b"), gossip_network.cut("a", "c"):
-            with trio.fail_after(20):
-                await until(lambda: not board_of(members[0]).running, step=0.5)
+            await gossip_network.run_for(20)
+            assert not board_of(members[0]).running
 
 
 @pytest.mark.long
