@@ -39,21 +39,12 @@ def run_scenario(seed: int, *, loss: float = 0.1) -> GossipNetwork:
 
 
 @pytest.mark.long
-def test_a_run_depends_on_its_seed_and_faults_but_not_on_the_hash_seed() -> None:
+def test_the_same_seed_repeats_a_run_and_different_seeds_differ() -> None:
     first, again, other = run_scenario(1), run_scenario(1), run_scenario(2)
     assert first.trace.diff(again.trace) == ""
     assert first.digest() == again.digest() != other.digest()
     assert "the runs first differ at record" in first.trace.diff(other.trace)
     assert first.digest() != run_scenario(1, loss=0.2).digest()
-    elsewhere = subprocess.run(
-        [sys.executable, "-m", "tests.testing.kit.test_determinism"],
-        env={**os.environ, "PYTHONHASHSEED": "random"},
-        capture_output=True,
-        text=True,
-        timeout=120,
-        check=True,
-    )
-    assert elsewhere.stdout == f"{first.digest()}\n"
 
 
 @pytest.mark.long
@@ -83,6 +74,22 @@ def test_open_cluster_with_seeded_configs_is_deterministic() -> None:
     first, again = (network.run(main, network) for network in (GossipNetwork(3), GossipNetwork(3)))
     assert len(first) > 10
     assert first == again
+
+
+@pytest.mark.long
+def test_a_run_does_not_depend_on_the_hash_seed() -> None:
+    digests = set()
+    for hash_seed in ("1", "2"):
+        done = subprocess.run(
+            [sys.executable, "-m", "tests.testing.kit.test_determinism"],
+            env={**os.environ, "PYTHONHASHSEED": hash_seed},
+            capture_output=True,
+            text=True,
+            timeout=120,
+            check=True,
+        )
+        digests.add(done.stdout)
+    assert digests == {f"{run_scenario(3).digest()}\n"}
 
 
 SEEN: dict[str, str] = {}
@@ -124,4 +131,4 @@ async def test_a_run_does_not_depend_on_earlier_fixtures_and_tasks(
 
 
 if __name__ == "__main__":
-    print(run_scenario(1).digest())
+    print(run_scenario(3).digest())

@@ -55,18 +55,25 @@ def test_a_seed_replays_byte_for_byte_under_two_hash_seeds_in_two_processes() ->
         "for gentle in (True, False):\n"
         f"    print(play(random_scenario({ROUGH}, nodes={FEW}, gentle=gentle)).digest)"
     )
-    environment = {
-        **os.environ,
-        "PYTHONHASHSEED": "random",
-        "PYTHONPATH": os.pathsep.join([".", "transports"]),
-    }
-    done = subprocess.run(
-        [sys.executable, "-c", code], env=environment, capture_output=True, text=True, check=True
-    )
+    found = set()
+    for hash_seed in ("1", "2"):
+        environment = {
+            **os.environ,
+            "PYTHONHASHSEED": hash_seed,
+            "PYTHONPATH": os.pathsep.join([".", "transports"]),
+        }
+        done = subprocess.run(
+            [sys.executable, "-c", code],
+            env=environment,
+            capture_output=True,
+            text=True,
+            check=True,
+        )
+        found.add(done.stdout)
     ours = [
         play(random_scenario(ROUGH, nodes=FEW, gentle=gentle)).digest for gentle in (True, False)
     ]
-    assert done.stdout.split() == ours
+    assert found == {"".join(f"{digest}\n" for digest in ours)}
 
 
 @pytest.mark.long
