@@ -16,13 +16,13 @@ from trio_gossip import start_member
 
 @pytest.fixture
 def seed():
-    with start_member("seed", "127.0.0.1:0", leave_linger=0) as member:
+    with start_member("seed", "127.0.0.1:0") as member:
         yield member
 
 
 @pytest.fixture
 def options(seed):
-    return {"bind": "127.0.0.1:0", "join": [str(seed.local.address)], "leave_linger": 0}
+    return {"bind": "127.0.0.1:0", "join": [str(seed.local.address)]}
 
 
 @pytest.fixture
