@@ -1,5 +1,7 @@
 """Members with a real store: kills, forks, threads, and file systems that fail."""
 
+import errno
+import math
 import os
 import shutil
 import subprocess
@@ -187,7 +189,7 @@ def test_a_forked_child_can_use_the_store_that_its_parent_is_writing(path):
 
 FAILING = """
 import os, subprocess, sys, time
-from trio_gossip import start_member
+from trio_gossip import ConfigError, start_member
 folder, cause = sys.argv[1:]
 def mount(*options):
     # Without a source, a remount repeats the option uid=, which is not valid in this namespace.
@@ -206,8 +208,12 @@ if cause == "full":
     subprocess.run(["cp", "/dev/zero", f"{folder}/filler"], capture_output=True)
 else:
     mount("-o", "remount,ro")
-with start("new.db") as cluster:
-    wait_until(is_failing)
+try:
+    with start("new.db") as cluster:
+        wait_until(is_failing)
+    print("started")
+except ConfigError as error:
+    print("refused" if "read-only file system" in str(error) else error)
 with start() as cluster:
     print(len(cluster.shared.items()), cluster.is_ready)
     cluster.shared.set("late", b"1")
@@ -219,15 +225,15 @@ with start() as cluster:
 """
 
 
-@pytest.mark.parametrize("cause", ["full", "read-only"])
-def test_a_member_starts_and_recovers_on_a_real_file_system_that_fails(tmp_path, cause):
+@pytest.mark.parametrize(("cause", "new_store"), [("full", "started"), ("read-only", "refused")])
+def test_a_member_starts_and_recovers_on_a_real_file_system_that_fails(tmp_path, cause, new_store):
     private = ["unshare", "--mount", "--map-root-user"]
     trial = [*private, "mount", "-t", "tmpfs", "tmpfs", tmp_path]
     if not shutil.which("unshare") or subprocess.run(trial, capture_output=True).returncode:
         pytest.skip("needs a mount namespace")
     command = [*private, sys.executable, "-c", FAILING, tmp_path, cause]
     done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE)
-    assert done.stdout == "1 True\n2\n", done.stderr
+    assert done.stdout == f"{new_store}\n1 True\n2\n", done.stderr
     assert cause in done.stderr
 
 
@@ -285,7 +291,11 @@ options = ("agent", "--bind", "127.0.0.1:0", "--check-config", "--store")
 os.chdir(sys.argv[1])
 with start_member("a", "127.0.0.1:0", store="data/gossip.db", leave_linger=0):
     run(*options, "data/gossip.db")  # the other user may be unable to import the modules
-os.chmod(sys.argv[2], 0o700 if os.geteuid() == 0 else 0)
+if len(sys.argv) > 2:
+    os.chmod(sys.argv[2], 0o700 if os.geteuid() == 0 else 0)
+else:
+    os.remove("data/gossip.db")
+    os.chmod("data", 0o555)
 if os.geteuid() == 0:
     os.setuid(65534)
 print(refusal(*options, "data/gossip.db"))
@@ -308,11 +318,39 @@ def test_a_store_that_may_not_be_opened_stops_the_start_with_its_owner_and_mode(
     assert done.stdout.count(text) == done.stdout.count("permission denied") == 2, done
 
 
-def test_checking_a_store_that_cannot_be_created_names_its_directory(path, monkeypatch):
-    path.parent.chmod(0o750)
-    monkeypatch.setattr(os, "access", lambda *_: False)  # root may write anywhere
-    text = f"{path.parent} has the owner {os.geteuid()} and the mode 0750"
-    assert text in refusal("agent", "--bind", HERE, "--check-config", "--store", path)
+def test_a_store_that_may_not_be_created_stops_the_start_with_its_directorys_mode():
+    with tempfile.TemporaryDirectory() as folder:
+        Path(folder, "data").mkdir()
+        Path(folder).chmod(0o755)
+        done = run_forked(IMPORTS, AS_NOBODY, folder)
+    text = f"/data has the owner {os.geteuid()} and the mode 0555"
+    assert done.stdout.count(text) == done.stdout.count("permission denied") == 2, done
+
+
+@pytest.mark.parametrize("code", [errno.EIO, errno.EDQUOT])
+async def test_a_passing_error_in_creating_the_store_does_not_stop_the_start(
+    path, monkeypatch, code
+):
+    def fail(**_):
+        raise OSError(code, os.strerror(code))
+
+    monkeypatch.setattr(tempfile, "TemporaryFile", fail)
+    async with member(path) as cluster:
+        assert cluster.is_ready
+
+
+async def test_a_start_does_not_wait_for_a_writer_that_has_failed_already(tmp_path, monkeypatch):
+    class FastWriter(writer.WriterThread):
+        def __init__(self, step, _stepped):
+            step()
+
+        wake = stop = lambda _: None
+
+    monkeypatch.setattr(keeper, "WriterThread", FastWriter)
+    monkeypatch.setattr(keeper, "HUNG_SECONDS", math.inf)
+    with trio.fail_after(PATIENCE), pytest.raises(ConfigError, match="not a regular file"):
+        async with member(tmp_path):
+            pass
 
 
 @pytest.mark.parametrize(

@@ -11,6 +11,7 @@ import os
 import sqlite3
 import stat
 import sys
+import tempfile
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -38,7 +39,7 @@ class UnusableError(Exception):
 
 
 class DeniedError(Exception):
-    """The system does not let this process read the file."""
+    """The system does not let this process read or create the file."""
 
 
 def _uri(file_uri: str) -> str:
@@ -159,12 +160,22 @@ class Location:
         return True
 
     def check_creatable(self) -> None:
-        """Raise UnusableError or DeniedError if the file is missing, and cannot be created."""
-        folder = Path(os.path.realpath(self._path)).parent
-        if sys.platform != "win32" and not (self.exists() or os.access(folder, os.W_OK)):
-            if os.statvfs(folder).f_flag & os.ST_RDONLY:
-                raise UnusableError(f"{folder} is on a read-only file system; choose another path")
-            _raise_if_denied(self._path, PermissionError())
+        """Raise DeniedError if the directory is closed to new files, and not only full or failing.
+
+        This tries it, because ``os.access`` gives no reason, and ignores capabilities.
+        """
+        if sys.platform == "win32":  # where a denial may pass, and `tempfile` retries it for long
+            return
+        path = Path(os.path.realpath(self._path))
+        try:
+            tempfile.TemporaryFile(prefix=f"{path.name}-", dir=path.parent).close()
+        except OSError as error:
+            _raise_if_denied(path, error)
+            if error.errno == errno.EROFS:
+                raise DeniedError(
+                    f"{path.parent} is on a read-only file system;"
+                    " mount a writable volume there, or choose another path"
+                ) from None
 
     def prepare(self) -> None:
         """Create the file and its lock file if they are missing, for their owner only.
