@@ -3,6 +3,7 @@
 import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from enum import Enum
 
 import pytest
 
@@ -21,6 +22,8 @@ from trio_gossip._runtime.messages.posting import POSTED_WRITES_MAX
 from trio_gossip.services._state.store import Store
 
 COUNT = SharedValue("count", int)
+Key = Enum("Key", {"FIRST": "k"}, type=str)
+Name = Enum("Name", {"LOCAL": "a"}, type=str)
 
 
 def queued(cluster):
@@ -200,6 +203,50 @@ def test_a_read_in_another_thread_waits_for_a_queued_write(monkeypatch):
         soon = a._thread.soon
         monkeypatch.setattr(a._thread, "soon", lambda call: (soon(call), release.set()))
         assert pool.submit(a.shared.get, "key").result(SOON) == b"v"
+
+
+@pytest.mark.sockets
+@pytest.mark.long
+def test_a_read_waits_for_the_write_of_its_key_in_each_spelling(monkeypatch):
+    with start_member("a", HERE, leave_linger=0) as a:
+        soon = a._thread.soon
+        spellings = [
+            (a.shared, Key.FIRST, lambda: a.shared.get(key="k")),
+            (a.shared, "k", lambda: a.shared.get(Key.FIRST)),
+            (a.shared, "k", lambda: a.shared.get_text("k").encode()),
+            (a.shared, "count", lambda: b"%d" % a.shared.get(COUNT)),
+            (a.shared, "k2", lambda: a.shared.items(prefix=Key.FIRST)[-1].value),
+            (a.shared, "k2", lambda: a.shared.items()[-1].value),
+            (a.shared, "k", lambda: next(a.shared.changes("k")).value),
+            (a.state, "k", lambda: a.state.get(member="a", key="k")),
+            (a.state, "k", lambda: a.state.get(Key.FIRST, a.local)),
+            (a.state, "k", lambda: a.state.get_text("k", Name.LOCAL).encode()),
+            (a.state, "k", lambda: b"%d" % a.state.get_json("k", None)),
+            (a.state, "k2", lambda: a.state.items(prefix="k")[-1].value),
+            (a.state, "k2", lambda: a.state.items(member="a")[-1].value),
+        ]
+        for number, (view, key, read) in enumerate(spellings):
+            with held(a) as release, monkeypatch.context() as patch:
+                view.set(key, b"%d" % number)
+                patch.setattr(a._thread, "soon", lambda call: (soon(call), release.set()))
+                assert read() == b"%d" % number
+
+
+@pytest.mark.sockets
+@pytest.mark.long
+def test_a_read_does_not_wait_for_the_writes_of_other_keys():
+    with start_member("a", HERE, leave_linger=0) as a:
+        a.shared.set("flag", b"on")
+        assert a.shared.get("flag") == b"on"
+        with held(a):
+            a.shared.set("flag/1", b"v")
+            a.state.set("load", b"v")
+            assert a.shared.get("flag") == b"on"
+            assert a.shared.get("load") is a.shared.get(COUNT) is None
+            assert a.state.get(key="flag/1") is a.state.get("load", "b") is None
+            assert a.shared.items("load") == a.state.items(prefix="flag") == []
+            assert a.state.items(member="b") == []
+            assert queued(a) == 2
 
 
 @pytest.mark.sockets
