@@ -4,9 +4,11 @@ A value is cached under its key and that key's version. An invalidation deletes 
 the key a new version, so a slow computation or a handover cannot bring the old value back.
 """
 
+import hashlib
 import uuid
 from collections import OrderedDict
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, nullcontext, suppress
+from contextvars import ContextVar
 from weakref import WeakValueDictionary
 
 import trio
@@ -27,6 +29,13 @@ READ = Call("cache.read", Slot, Entry)
 HAS = Call("cache.has", Slot, bool)
 KEEP = Call("cache.keep", tuple[Slot, Entry], None)
 MISSING = b"", float("-inf"), 0  # the value, deadline and size of a slot that is not in memory
+TURN = ContextVar("turn", default=None)  # of the computation that a task belongs to
+
+
+def version_key(key):
+    """Return the name of a key's version. An expiring map takes names of 1 to 256 bytes."""
+    data = key.encode()
+    return key if 1 <= len(data) <= 256 else hashlib.sha256(data).hexdigest()
 
 
 class Memory:
@@ -53,6 +62,43 @@ class Memory:
             self.size -= size
 
 
+class Turn:
+    """A computation's share of the limit. It pauses during a read, which may need a turn too."""
+
+    def __init__(self, turns, may_read):
+        self.turns = turns
+        self.may_read = may_read  # even if the member stops being ready, as it does in a deploy
+        self.is_held = False
+        self.pauses = 1  # one before the start and after the end, and one for each open read
+        self.timeout = trio.CancelScope()
+
+    def pause(self):
+        self.pauses += 1
+        if self.is_held:
+            self.is_held = False
+            self.turns.release()
+
+    async def resume(self):
+        self.pauses -= 1
+        if self.pauses:
+            return
+        began = trio.current_time()
+        await self.turns.acquire()
+        if self.pauses or self.is_held:  # another task of the computation has read meanwhile
+            self.turns.release()
+        else:
+            self.is_held = True
+            self.timeout.deadline += trio.current_time() - began  # or a long queue wastes the turn
+
+    @asynccontextmanager
+    async def paused(self):
+        self.pause()
+        try:
+            yield
+        finally:
+            await self.resume()
+
+
 class Cache:
     """One member's part of the cache. Programs call ``get`` and ``invalidate``."""
 
@@ -62,21 +108,23 @@ class Cache:
         self.memory = Memory()
         self.locks = WeakValueDictionary()  # a lock disappears with the last call that uses it
         self.computing = set()
-        self.limiter = trio.CapacityLimiter(COMPUTATIONS_MAX)
+        self.turns = trio.Semaphore(COMPUTATIONS_MAX)
         # When a version expires, the values from before it have long expired.
         self.versions = cluster.expiring("cache versions", ttl=2 * TTL)
 
     async def get(self, key):
         """Return a key's value. Raise UnavailableError, or AnswerError if ``compute`` fails."""
-        if not self.cluster.is_ready:
+        turn = TURN.get()
+        if not (self.cluster.is_ready or (turn and turn.may_read)):
             raise UnavailableError("this member is not ready, and may have missed an invalidation")
-        slot = key, self.versions.get_text(key, "")
-        value, _seconds_left = await self.call_owner(key, READ, slot, wait=True)
+        slot = key, self.versions.get_text(version_key(key), "")
+        async with turn.paused() if turn else nullcontext():
+            value, _seconds_left = await self.call_owner(key, READ, slot, wait=True)
         return value
 
     async def invalidate(self, key):
         """Outdate a key's value, after its source has changed. If this raises, call it again."""
-        self.versions.set_text(key, uuid.uuid4().hex)
+        self.versions.set_text(version_key(key), uuid.uuid4().hex)
         await self.cluster.confirm()
 
     async def call_owner(self, key, call, request, *, wait=False):
@@ -87,9 +135,10 @@ class Cache:
         )
 
     async def read(self, slot):
+        was_ready = self.cluster.is_ready  # then it has each invalidation from before this call
         async with self.locks.setdefault(slot, trio.Lock()):
             if not (entry := self.memory.get(slot)):
-                entry = await self.borrow(slot) or await self.compute_entry(slot)
+                entry = await self.borrow(slot) or await self.compute_entry(slot, was_ready)
                 self.memory.put(slot, entry)
             return entry
 
@@ -109,18 +158,22 @@ class Cache:
             await trio.sleep(0.1)
         return self.memory.get(slot)
 
-    async def compute_entry(self, slot):
+    async def compute_entry(self, slot, was_ready):
         self.computing.add(slot)
+        turn = Turn(self.turns, may_read=was_ready)
+        TURN.set(turn)  # each call of a handler has its own task
         try:
-            async with self.limiter:
-                deadline = trio.current_time() + TTL
-                # Others may wait for the value, so the work goes on if its caller gives up.
-                with trio.fail_after(TIMEOUT, shield=True):
-                    value = await self.compute(slot[0])
-                if len(value) > VALUE_BYTES_MAX:
-                    raise ValueError(f"a value of {len(value)} bytes is too large to cache")
-                return value, deadline - trio.current_time()
+            await turn.resume()
+            deadline = trio.current_time() + TTL
+            # Others may wait for the value, so the work goes on if its caller gives up.
+            with trio.fail_after(TIMEOUT, shield=True) as turn.timeout:
+                value = await self.compute(slot[0])
+            if len(value) > VALUE_BYTES_MAX:
+                raise ValueError(f"a value of {len(value)} bytes is too large to cache")
+            return value, deadline - trio.current_time()
         finally:
+            turn.pause()
+            turn.may_read = False  # a task that it has started may live on
             self.computing.remove(slot)
 
     async def has(self, slot):

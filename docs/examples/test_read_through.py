@@ -28,12 +28,21 @@ class Site:
         self.seconds = 0.05  # that a computation takes
         self.quorum = ()
         self.values = {}  # for keys that are no images
+        self.parts = {}  # the keys that a key's computation reads first, side by side
+        self.busy = 0
+        self.busy_max = 0
 
     async def compute(self, key):
+        async with trio.open_nursery() as nursery:
+            for part in self.parts.get(key, ()):
+                nursery.start_soon(self.read, "a", part)
         revision = self.revisions[key]
         self.computed[key] += 1
         self.network.note(f"computes {key}")
+        self.busy += 1
+        self.busy_max = max(self.busy_max, self.busy)
         await trio.sleep(self.seconds)
+        self.busy -= 1
         if key == "broken":
             raise ValueError("not an image")
         return self.values.get(key, PNG + b"%d" % revision)
@@ -103,6 +112,44 @@ async def test_misses_wait_for_their_turn_and_hits_do_not(site):
             await site.read("b", warm)
 
 
+@pytest.mark.parametrize("names", [["a"], NAMES])
+async def test_computations_read_the_cache_and_keep_the_limit(site, names):
+    site.parts = {key: [f"{key}/small", "logo"] for key in KEYS}
+    site.parts |= {f"{key}/small": [f"{key}/original"] for key in KEYS}
+    async with site.running(names), trio.open_nursery() as nursery:
+        for key in KEYS:
+            nursery.start_soon(site.read, "a", key)
+    assert len(site.computed) == site.computed.total() == 3 * len(KEYS) + 1
+    assert site.busy_max <= len(names) * read_through.COMPUTATIONS_MAX
+    assert {cache.turns.value for cache in site.caches.values()} == {read_through.COMPUTATIONS_MAX}
+
+
+async def test_the_wait_for_a_turn_after_a_read_does_not_use_up_a_computations_time(site):
+    site.parts = {key: ["logo"] for key in KEYS[:8]}
+
+    async def read_twice(key):
+        with suppress(UnavailableError):  # the callers of the last four give up
+            await site.read("a", key)
+        await site.read("a", key)
+
+    async with site.running(["a"]), trio.open_nursery() as nursery:
+        await site.read("a", "logo")
+        site.seconds = 0.6 * read_through.TIMEOUT
+        for key in site.parts:
+            nursery.start_soon(read_twice, key)
+    assert set(site.computed.values()) == {1}
+
+
+async def test_a_computation_that_reads_its_own_key_fails_and_keeps_no_turn(site):
+    site.parts = {"circle": ["circle"]}
+    async with site.running(["a"]):
+        with pytest.raises((AnswerError, UnavailableError)):
+            await site.read("a", "circle")
+        site.parts.clear()
+        await site.read("a", "circle")
+        assert site.caches["a"].turns.value == read_through.COMPUTATIONS_MAX
+
+
 async def test_a_failed_computation_is_reported_and_not_cached(site):
     async with site.running():
         for name in NAMES:
@@ -154,6 +201,15 @@ async def test_an_invalidation_reaches_everybody_and_spares_other_keys(site):
         for name in NAMES:
             assert await site.read_all(name) == [1] + [0] * (len(KEYS) - 1)
     assert site.computed.total() == len(KEYS) + 1
+
+
+async def test_a_key_of_any_length_can_be_invalidated(site):
+    async with site.running():
+        for key in ["", "ü" * 128, "ü" * 129, "https://shop.example/?q=" + "x" * 2000]:
+            assert await site.read("a", key) == 0
+            await site.change("b", key)
+            assert await site.read("c", key) == 1
+        assert site.caches["a"].versions.get("ü" * 128), "a key that fits is its own name"
 
 
 async def test_a_slow_computation_does_not_undo_an_invalidation(site):
@@ -253,6 +309,21 @@ async def test_a_computation_that_is_running_at_a_stop_is_not_repeated(site):
             await site.read("b", awaited)
         await site.read("b", unawaited)
     assert site.computed == {awaited: 1, unawaited: 1}
+
+
+async def test_a_computation_can_read_the_cache_while_its_member_stops(site):
+    async def compute(key):
+        await trio.sleep(2)
+        return PNG + b"7" if key == "logo" else await site.caches["c"].get("logo")
+
+    async def stop_soon():
+        await trio.sleep(1)
+        await site.network.terminate("c")
+
+    site.compute = compute
+    async with site.running(), trio.open_nursery() as nursery:
+        nursery.start_soon(stop_soon)
+        assert await site.read("a", site.keys_of("c")[0]) == 7
 
 
 async def test_a_stop_of_all_members_waits_for_no_successor(site):
