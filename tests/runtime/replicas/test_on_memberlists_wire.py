@@ -8,7 +8,13 @@ import trio
 
 from tests.drivers import driver_of
 from tests.runtime.world import until
-from trio_gossip import CallTimeoutError, LocalProtocolError, open_member, start_member
+from trio_gossip import (
+    CallTimeoutError,
+    LocalProtocolError,
+    UnavailableError,
+    open_member,
+    start_member,
+)
 from trio_gossip._runtime.replicas import program
 from trio_gossip._runtime.replicas.program import Program
 from trio_gossip.engine._anti_entropy import push_pull, sessions
@@ -316,7 +322,7 @@ async def test_a_member_that_leaves_hands_its_state_to_a_holder(gossip_network, 
         await b.leave()
         assert first.words == {b"unpublished"}
         assert NOT_TAKEN not in caplog.text
-        with pytest.raises(LocalProtocolError, match="has left"):
+        with pytest.raises(UnavailableError, match="has left"):
             second.add(b"late")
         await a.leave()
         assert NOT_TAKEN in caplog.text

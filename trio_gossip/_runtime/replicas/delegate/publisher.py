@@ -6,7 +6,12 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from trio_gossip._model.errors import ClusterStoppedError, GossipError, LocalProtocolError
+from trio_gossip._model.errors import (
+    ClusterStoppedError,
+    GossipError,
+    LocalProtocolError,
+    LocalUnavailableError,
+)
 from trio_gossip._runtime.flush import SILENCE_SECONDS
 from trio_gossip.services._replicas.backlog import Backlog
 from trio_gossip.services._topics.wire import PAYLOAD_BYTES_MAX
@@ -46,7 +51,7 @@ class Publisher:
         if host.stopped:
             raise ClusterStoppedError
         if host.engine.is_leaving:
-            raise LocalProtocolError("this member has left")
+            raise LocalUnavailableError("this member has left")
         limit = min(PAYLOAD_BYTES_MAX, host.config.message_bytes_max)
         if not 0 < len(delta) <= limit:
             raise LocalProtocolError(
