@@ -12,7 +12,8 @@ from tests.runtime.rpc.scripts import begin
 from trio_gossip import Config, MemberFailed
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.failures import Outcome, RefusalReason
-from trio_gossip._runtime.rpc.client import IDLE_SECONDS, PINGS_MAX
+from trio_gossip._runtime.rpc.client import IDLE_SECONDS
+from trio_gossip._runtime.rpc.connection import PINGS_MAX
 from trio_gossip._runtime.rpc.deadlines import Deadline
 from trio_gossip.codec.messages import Answer, Ask, Dead, Refusal
 from trio_gossip.engine.membership._records import claim_of

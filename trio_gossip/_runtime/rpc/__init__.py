@@ -8,8 +8,9 @@ Member ``a`` calls a handler on member ``b``. RPC runs beside the engine, outsid
    ``_runtime/rpc/choice.py:choose`` picks it, and ``_runtime/rpc/balancer.py:Balancer`` moves on to
    another if it refuses. For ``ask_owner``, ``_runtime/rpc/owner.py:OwnerRouter`` does both, or
    with ``wait``, ``_runtime/rpc/owner_wait.py:WaitingOwnerRouter``.
-2. ``_runtime/rpc/client.py:RpcClient.start_call`` opens a connection to ``b``, or reuses it: calls
-   are multiplexed. The sans-IO ``services/_rpc/caller.py:Caller.call`` encodes the request, and
+2. ``_runtime/rpc/client.py:RpcClient.start_call`` opens a
+   ``_runtime/rpc/connection.py:Connection`` to ``b``, or reuses it: calls are multiplexed. The
+   sans-IO ``services/_rpc/caller.py:Caller.call`` encodes the request, and
    ``_runtime/pump.py:Pump`` moves the bytes.
 3. On ``b``, ``_runtime/streams.py:StreamTasks`` feeds a new stream to the engine.
    ``engine/_components.py:Accepting.frame`` reads the opening frame, and the engine gives the

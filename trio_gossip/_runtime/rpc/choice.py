@@ -7,11 +7,13 @@ These functions keep nothing about a call. ``balancer.py`` does, and passes in t
 from __future__ import annotations
 
 from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING
 
 import trio
 
 from trio_gossip._runtime.jobs.ownership import PREFERRED_MAX
+from trio_gossip._runtime.rpc.outliers import AVOID_SECONDS_MAX, OUTLIERS_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container
@@ -32,10 +34,28 @@ def first_choice(
 ) -> list[str]:
     """Return the candidates without trouble that the caller likes best, or else all candidates."""
     now = trio.current_time()
-    for group in preference.groups(names):
-        if able := [name for name in group if not any(_trouble(client, handler, now, name))]:
+    client.outliers.preferring.put(handler, None, OUTLIERS_MAX)
+    # The last group keeps a burst from spreading over all candidates, of which one is silent.
+    for group in chain(preference.groups(names), [names]):
+        untroubled = [name for name in group if not any(_trouble(client, handler, now, name))]
+        if able := [name for name in untroubled if _review_trials(client, handler, now, name)]:
             return able
     return names
+
+
+def _review_trials(client: RpcClient, handler: str, now: float, member: str) -> bool:
+    """End a member's silence if a trial has items, and return whether it may be preferred."""
+    since = client.outliers.silent_since(member, handler)
+    if since is None:
+        return True
+    is_on_trial = False
+    for started, has_items in client.sent_since(member, handler, since):
+        if has_items:
+            client.outliers.record_items(member, handler, started)
+            return True
+        if now - started < AVOID_SECONDS_MAX:  # a trial without a timeout may never end
+            is_on_trial = True
+    return not is_on_trial
 
 
 def has_choice(
