@@ -148,6 +148,52 @@ async def test_a_call_waits_for_a_first_owner(client, nursery, autojump_clock):
     assert results == [b"b"]
 
 
+NO_HANDLER = refused("no handler")
+
+
+async def test_a_call_sends_no_request_until_an_owner_adds_the_handler(client, autojump_clock):
+    script = Script(b=[NO_HANDLER, hang, NO_HANDLER], c=[NO_HANDLER, after(100), b"c"])
+    assert await router(client, script).ask() == b"c"
+    assert sorted(script.asked) == list("bbbccc")
+
+
+async def test_a_call_without_a_handler_tries_a_new_owner(client, nursery, autojump_clock):
+    script = Script(b=[NO_HANDLER, hang], c=[b"c"])
+    script.names.remove("c")
+    results = await begin(nursery, router(client, script).ask)
+    await trio.sleep(10)
+    move_key(client, script, "cb")
+    await wait_all_tasks_blocked()
+    assert results == [b"c"]
+
+
+@pytest.mark.parametrize("error", [refused("too large"), unreachable()])
+async def test_a_wait_for_the_handler_hides_no_lasting_error(client, autojump_clock, error):
+    with pytest.raises(type(error), match=str(error)), trio.fail_after(10):
+        await router(client, Script(b=[NO_HANDLER, error])).ask()
+
+
+@pytest.mark.parametrize("error", [refused("leaving"), refused("not ready"), TooManyCallsError()])
+async def test_an_owner_that_has_no_queue_for_now_gets_no_request(client, autojump_clock, error):
+    async def queue(claim):
+        assert claim is not None
+        raise error
+
+    script = Script(b=[NO_HANDLER, queue, queue, after(0), b"b"])
+    assert await router(client, script).ask() == b"b"
+
+
+@pytest.mark.long
+async def test_a_call_that_waits_for_a_handler_does_not_delay_its_members_leave(
+    gossip_network, nursery
+):
+    async with gossip_network.clusters("a", "b") as (a, _):
+        await begin(nursery, ask_waiting, a, "key")
+        await trio.sleep(STARTUP_SECONDS + 5)
+        with trio.fail_after(5):
+            await a.leave()
+
+
 async def test_an_unreachable_owner_gets_its_time_anew_after_it_was_busy(client, autojump_clock):
     async def break_later(_claim):
         await trio.sleep(10)
@@ -164,7 +210,7 @@ async def test_an_unreachable_owner_gets_its_time_anew_after_it_was_busy(client,
     ("reactions", "cause"),
     [
         ({"b": [BUSY, hang]}, "owner, b, is busy"),
-        ({"b": [refused("no handler")]}, "no handler"),
+        ({"b": [NO_HANDLER, hang]}, "no handler"),
         ({}, "has no owner"),
     ],
 )

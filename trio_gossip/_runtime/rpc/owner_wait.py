@@ -3,12 +3,14 @@
 It uses the same queue on the called member as ``ask_any``, but accepts a slot from only one member.
 A queue does not report a missing handler, so that is the owner that has refused the call as busy.
 An unreachable owner is treated as it is without ``wait``.
+
+At an owner that lacks the handler, the call queues only to learn when that changes. It declines the
+slot, and starts again at the top of the key's ranking.
 """
 
 from __future__ import annotations
 
 import math
-from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import trio
@@ -72,18 +74,34 @@ class WaitingOwnerRouter(OwnerRouter):
     async def _wait_for_owner(self, cause: str) -> None:
         """Pause after a pass that found no owner, until another pass may find one."""
         client = self._client
-        self._skipped.clear()
-        self._move_deadline = None
-        has_members = self.choose() is not None
-        if client.observer is not None and not has_members:
+        if client.observer is not None and not self._skipped:
             client.observer.call_waits_for_member(self._handler)
         with waiting(client, self, self._handler, self._deadline, lambda: cause):
-            if has_members:
-                await trio.sleep(RETRY_SECONDS)  # no event announces a new handler
-            while self.choose() is None and not client.is_stopped:
-                await client.changed.park()
+            if self._skipped:
+                await trio.sleep(RETRY_SECONDS)  # an owner may grant a slot, and yet refuse again
+            try:
+                await self._watch_owners()
+            except BaseExceptionGroup as group:
+                raise_unwrapped(group)
         if client.is_stopped:
             raise ClusterStoppedError
+        self._skipped.clear()
+        self._move_deadline = None
+
+    async def _watch_owners(self) -> None:
+        """Wait until the key has other owners than those that have refused, or one has changed."""
+        client = self._client
+        refusing = set(self._skipped)
+        async with ProtectedNursery() as watchers:
+            end_wait = watchers.cancel_scope.cancel
+            for name in self._skipped:
+                watchers.start_soon(self._watch_for_handler, name, end_wait, end_wait)
+            while set(self._owners(len(refusing) + 1)) == refusing and not client.is_stopped:
+                # This member's drain would wait for the watchers, as for calls that are served.
+                if refusing and client.last_resort is not None:
+                    break
+                await client.changed.park()
+            end_wait()
 
     async def _prepare_retry(self, owner: str, error: Exception) -> bool:
         if isinstance(error, TooManyCallsError):
@@ -157,8 +175,13 @@ class WaitingOwnerRouter(OwnerRouter):
                 watching.cancel()
         return response
 
-    async def _watch_for_handler(self, name: str, on_added: Callable[[], None]) -> None:
-        """Report when an owner that lacked the handler adds it, and so has its key back."""
+    async def _watch_for_handler(
+        self, name: str, on_added: Callable[[], None], on_failure: Callable[[], None] = lambda: None
+    ) -> None:
+        """Report when an owner that lacked the handler adds it, and so has its key back.
+
+        ``on_failure`` is called after an error with which the call itself might end there.
+        """
 
         def decline() -> bool:
             # Only a member with the handler grants a slot. Nothing else announces a new handler.
@@ -167,8 +190,15 @@ class WaitingOwnerRouter(OwnerRouter):
             return False
 
         while name in self._skipped:
-            with suppress(GossipError):  # the call is still queued at the stand-in
+            try:
                 await self._ask_when_free(name, decline)
+            except QuestionRefusedError as error:
+                if error.reason == "too large":  # it never queues, with or without the handler
+                    on_failure()
+            except TooManyCallsError:
+                pass  # some of those calls will end
+            except GossipError:
+                on_failure()
             await trio.sleep(RETRY_SECONDS)
 
     def _is_still_owner(self, owner: str) -> bool:
