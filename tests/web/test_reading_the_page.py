@@ -18,6 +18,8 @@ VALUES = [
     (b"", "empty", None),
     (b"empty", None, "empty"),
     (b"a\0\0b", "binary", r"a\x00\x00b"),
+    (b"a\rb", "binary", r"a\x0db"),
+    (b"a\r\nb", None, "a\r\nb"),
     (rb"a\x00", None, r"a\x00"),
     (b"\xff\x01", "binary", r"\xff\x01"),
     (attach([b"\xff\xfe"], b"[%b]" % reference_to(0)), "with binary data", '["<2 bytes>"]'),
@@ -114,6 +116,64 @@ async def test_on_a_phone_a_card_has_the_hidden_columns_and_escape_closes_it(
         browser.press("Escape")
         assert await page.each("#detail", "hidden") == [True]
         assert await page.value(f"document.activeElement === {button_of('b')}")
+
+
+async def test_a_card_keeps_the_version_after_an_event_and_tells_of_a_forget(
+    gossip_network, browser
+):
+    async with gossip_network.clusters("a", "b") as (a, b), open_page(browser, a) as page:
+        await page.value("recheck = () => {}")  # the slow poll would mend both in the end
+        await page.value(f"{button_of('b')}.click()")
+        await b.leave()
+        await page.shows("left", "#facts")
+        assert CURRENT in await page.each("#facts dd", "innerText")
+        await a.forget("b")
+        await page.shows("forgotten", "#facts")
+        assert await page.each("#rows button", "innerText") == ["a"]
+        browser.press("Escape")
+        assert await page.value("document.activeElement.id") == "members"
+
+
+async def test_a_phone_shows_a_hanging_run_a_lost_singleton_and_a_way_to_the_keys(
+    gossip_network, browser
+):
+    runs = []
+
+    async def hangs_the_second_time():
+        runs.append(1)
+        if len(runs) > 1:
+            await trio.sleep_forever()
+
+    screen = {"width": 390, "height": 800, "deviceScaleFactor": 1, "mobile": True}
+    browser.call("Emulation.setDeviceMetricsOverride", **screen)
+    async with gossip_network.clusters("a", "b", "worker") as (a, b, worker):
+        b.add_every("sync", 5, hangs_the_second_time)
+        worker.add_singleton(MARKUP, trio.sleep_forever)
+        for number in range(12):
+            a.add_cron(f"yearly-{number}", "@yearly", trio.lowlevel.checkpoint)
+        a.shared.set("mode", b"on")
+        await gossip_network.run_for(10)
+        await gossip_network.crash("worker")
+        await gossip_network.run_for(40)
+        await a.forget("worker")
+        async with open_page(browser, a) as page:
+            await page.shows("sync is overdue; still running on b since", "#trouble")
+            await page.shows(f"{MARKUP} has lost its last member, worker", "#trouble")
+            states = await page.each("#job-rows .state", "innerText")
+            assert states[:3] == ["running, overdue", "unoffered", "scheduled"]
+            await page.shows("previous run: succeeded", "#job-rows")
+
+            await page.shows("mode", "#keys")
+            assert browser.box("#shared")["top"] > screen["height"]
+            browser.click("nav [href='#shared']")
+            assert browser.box("nav")["bottom"] <= browser.box("#shared")["top"] < screen["height"]
+
+            await search(page, "search-jobs", "every 5 s")
+            assert await page.each("#job-rows .state", "innerText") == ["running, overdue"]
+
+            alone = "report('jobs', view.jobs.filter((job) => job.last_member))"
+            verdict = await page.value(f"{alone}, find('verdict').innerText")
+            assert verdict == "Not everything could be checked on a"
 
 
 async def test_the_age_of_a_leave_advances_without_a_response(gossip_network, browser):

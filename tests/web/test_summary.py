@@ -104,6 +104,9 @@ async def test_each_condition_is_named_from_its_threshold_on(gossip_network, bro
             status = HEALTHY | {"troubles": [{"kind": kind, "text": "the advice"}]}
             assert "the advice" in await summary_of(page, "status", status)
 
+        refused = {"cause": "wrong key", "troubles": [{"kind": "refused", "text": "wrong key"}]}
+        assert await summary_of(page, "status", HEALTHY | refused) == "is not ready: wrong key"
+
         missed = JOB | {"unsuccessful_seconds": 3601}
         assert "has not succeeded" in await summary_of(page, "jobs", [missed])
         assert await summary_of(page, "jobs", [JOB | {"unsuccessful_seconds": 3599}]) == ""

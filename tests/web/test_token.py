@@ -111,6 +111,17 @@ async def test_a_base64_token_can_be_pasted_into_the_link(gossip_network, monkey
         assert (await ask(guarded(a), "/?token=abcd/ef0123456789=="))[0] == 401
 
 
+async def test_a_wrong_token_leaves_the_address_if_a_cookie_opens_the_page(gossip_network):
+    token = printed_token()
+    async with gossip_network.clusters("a") as (a,):
+        app = guarded(a)
+        cookie = (await ask(app, f"/?token={token}"))[1]["set-cookie"].partition(";")[0]
+        status, headers, _ = await ask(app, "/?token=wrong", headers=HERE | {"cookie": cookie})
+        assert (status, headers["location"]) == (303, "./")
+        status, headers, _ = await ask(app, "/?token=wrong", headers=HERE | {"cookie": cookie[:-1]})
+        assert (status, "set-cookie" in headers) == (401, False)
+
+
 def test_the_token_stays_the_same_and_differs_for_another_key(key_folder):
     first = printed_token()
     assert printed_token() == first

@@ -138,7 +138,7 @@ async def test_the_page_names_a_silent_host_and_shows_a_lapse_once(gossip_networ
             await page.shows("silent host: the quorum holds, but c does not respond", "#trouble")
             assert await page.each("#ready", "textContent") == ["ready"]
             await gossip_network.crash("b")
-            await page.shows("not ready: this member has no quorum: b does not respond", "#trouble")
+            await page.shows("not ready: it has no quorum: b does not respond", "#trouble")
             assert await page.each("#ready", "textContent") == ["not ready"]
             problems = await page.each("#trouble li", "textContent")
             assert sum("quorum" in problem for problem in problems) == 1
@@ -154,7 +154,7 @@ async def test_the_page_says_how_to_end_a_wait_for_silent_hosts(gossip_network, 
         gossip_network.partition(["a", "b"], ["c", "d", "e"])
         await gossip_network.run_for(30)
         async with open_page(browser, members[0]) as page:
-            await page.shows("is waiting for hosts: this member does not run 'report'", "#trouble")
+            await page.shows("is waiting for hosts: it does not run 'report'", "#trouble")
             await page.shows("trio-gossip forget c d e", "#jobs")
 
 

@@ -11,8 +11,10 @@ import attrs
 import trio
 
 from trio_gossip._api.diagnostics import most_serious
+from trio_gossip._api.job_records import job_records
 from trio_gossip._model.errors import PeerUnreachableError
 from trio_gossip._model.members import MemberState
+from trio_gossip._runtime.jobs.status import orphans
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -21,6 +23,7 @@ if TYPE_CHECKING:
     from trio_gossip._api.expiring import MapUsage
     from trio_gossip._api.statistics import ClusterStatistics
     from trio_gossip._model.addresses import Address
+    from trio_gossip._model.as_json import Record
     from trio_gossip._model.config.settings import Config
     from trio_gossip._model.members import Member
     from trio_gossip._runtime.history import GoneMember
@@ -131,6 +134,15 @@ def read_status(cluster: Cluster[Any]) -> Status:
 def read_full_status(cluster: Cluster[Any]) -> FullStatus:
     """Return all that a scrape shows. Only the member's thread may call this."""
     return FullStatus(read_status(cluster), cluster.jobs(), cluster._call_totals())
+
+
+def orphan_records(cluster: Cluster[Any]) -> list[Record]:
+    """Return a JSON object for each unfinished job that has gone with its last member."""
+    return [
+        {**record, "last_member": offer.member, "offered_until": offer.until}
+        for status, offer in orphans(cluster._driver.features.jobs.board, cluster.config)
+        for record in job_records([status])
+    ]
 
 
 def unready_cause(cluster: Cluster[Any], *, may_be_isolated: bool = False) -> str | None:

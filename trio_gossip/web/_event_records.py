@@ -5,9 +5,10 @@ from __future__ import annotations
 import attrs
 
 from trio_gossip._model.as_json import Record, event_record
-from trio_gossip._model.events import Event, MessageReceived
+from trio_gossip._model.events import Event, MemberEvent, MessageReceived
 from trio_gossip._util.attachments import START
 from trio_gossip._util.white_space import readable_value
+from trio_gossip.codec._services import release_of
 
 
 @attrs.frozen
@@ -44,6 +45,8 @@ def timed_record(event: Event | DroppedPayload, unix_time: float, *, has_payload
             record["size"] = len(event.payload)
         case _:
             record |= event_record(event)
+    if isinstance(event, MemberEvent):
+        record["member"]["version"] = release_of(event.member)
     return record
 
 

@@ -16,6 +16,7 @@ from trio_gossip.services._jobs.wire import DONE, OFFERS, RUNS, split_name
 if TYPE_CHECKING:
     from trio_gossip._model.config.settings import Config
     from trio_gossip.services._jobs.board import Board
+    from trio_gossip.services._jobs.orphans import LastOffer
     from trio_gossip.services._jobs.record import JobRecord
     from trio_gossip.services._jobs.schedule import Schedule
     from trio_gossip.services._jobs.wire import Row
@@ -103,6 +104,26 @@ def statuses(board: Board, config: Config) -> list[JobStatus]:
                 # Only a silent member can still be listed as a runner, and it may be down.
                 found[name] = attrs.evolve(status, runners={}, wait_reason=reason, wait_until=until)
     return list(found.values())
+
+
+def orphans(board: Board, config: Config) -> list[tuple[JobStatus, LastOffer]]:
+    """Return the unfinished jobs that have lost their last member within ``gone_time``."""
+    now = board.wall_us() / 1e6
+    found: list[tuple[JobStatus, LastOffer]] = []
+    for name, offer in board.tables.orphans.held.items():
+        record = board.records[name]
+        if now - offer.until >= config.gone_time:
+            continue
+        if record.newest == record.forgotten:
+            continue  # an operator has forgotten it, or it has never run and cannot be forgotten
+        if record.last_success.serial >= record.token:
+            continue  # its last runner's function has returned
+        status = status_of(board, config, name)
+        if status.is_wanted or status.is_done or _has_recent_trouble(status, now, config):
+            continue  # `statuses` has it
+        if status.next_due is None:  # a periodic job is listed once it is overdue
+            found.append((status, offer))
+    return found
 
 
 def _has_recent_trouble(status: JobStatus, now: float, config: Config) -> bool:

@@ -40,6 +40,7 @@ const CONDITIONS = [
   { alerts: ["GossipSplit"], unseen: "whether the cluster is split" },
   { alerts: ["GossipMissing"], unseen: "whether a process has never joined" },
   { alerts: ["GossipKeysDiffer"], unseen: "whether a key rotation is incomplete" },
+  { alerts: [], unseen: "whether a singleton job lost its last member before this one joined" },
   { alerts: [], source: "status", check: unknowns },
 ];
 
@@ -47,16 +48,23 @@ function ownProblem(card, tone, text) {
   return { card, tone, name: "This member", text };
 }
 
-/** A lapse of the quorum is both a trouble and the cause of not being ready, but it is one problem. */
-function readinessProblems({ troubles, cause }) {
-  const why = troubles.find(({ kind }) => kind === "no quorum")?.text ?? cause;
-  return why ? [ownProblem("members", "failed", `is not ready: ${why}`)] : [];
+/** Reword a member's sentence about itself, so that it can follow "This member". */
+const withPronoun = (text) => text.replace(/^this member's /, "its ").replace(/^this member /, "it ");
+
+/** Return why the member is not ready. For a lapse of the quorum, the trouble says more than the cause. */
+const whyNotReady = ({ troubles, cause }) => troubles.find(({ kind }) => kind === "no quorum")?.text ?? cause;
+
+function readinessProblems(status) {
+  const why = whyNotReady(status);
+  return why ? [ownProblem("members", "failed", `is not ready: ${withPronoun(why)}`)] : [];
 }
 
-function troubleProblems({ troubles }) {
-  return troubles.filter(({ kind }) => kind !== "no quorum").map(({ kind, text }) => {
+/** A trouble that is the cause of not being ready, such as a wrong key, is no second problem. */
+function troubleProblems(status) {
+  const why = whyNotReady(status) ?? "";
+  return status.troubles.filter(({ text }) => !why.includes(text)).map(({ kind, text }) => {
     const card = DATA_TROUBLES.includes(kind) ? "data" : TROUBLE_CARDS[kind] ?? "members";
-    return ownProblem(card, kind === "cut off" ? "failed" : "suspect", `${TROUBLE_VERBS[kind] ?? "is"} ${kind}: ${text}`);
+    return ownProblem(card, kind === "cut off" ? "failed" : "suspect", `${TROUBLE_VERBS[kind] ?? "is"} ${kind}: ${withPronoun(text)}`);
   });
 }
 

@@ -3,7 +3,7 @@
 const REPLAY_PAUSE_MS = 1000;
 const FOLDED_START = /^.{0,200}/su; // laying out a hundred long values would stall the page
 const FOLDED_LINES = 6;
-const CONTROL_CHARACTERS = /[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]/g; // all but tabs and line breaks
+const CONTROL_CHARACTERS = /[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]|\r(?!\n)/g; // all but tabs and line breaks
 
 const keys = new Map(); // plane, owner and key -> its last event
 const unconfirmed = new Set(); // those of `keys` that only an earlier stream has sent
@@ -96,7 +96,7 @@ function makeValue(item) {
   const isLong = start.length < item.value.length;
   const isFolded = isLong && !unfolded.has(id);
   if (isLong) cell.append(makeFoldButton(id, isFolded));
-  const text = isFolded ? start : item.value;
+  const text = isFolded ? start.replace(/\r$/, "") : item.value; // the fold may be within a line break
   if (text) cell.append(element("code", text.replace(CONTROL_CHARACTERS, escaped), isFolded ? "folded" : ""));
   return cell;
 }

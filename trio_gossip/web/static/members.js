@@ -190,7 +190,7 @@ function choose(name) {
 
 /** Show the chosen member's columns in its card, because a phone's list has no room for them. */
 function showFacts() {
-  const member = members.get(view.chosen) ?? {}; // it may have been forgotten
+  const member = members.get(view.chosen) ?? { state: "forgotten: it is no longer listed" };
   const facts = { State: member.state, Address: member.address, Version: member.version, "Round trip": roundTripOf(member) };
   const known = Object.entries(facts).filter(([, text]) => text);
   fill(find("facts"), known.flatMap(([term, text]) => [element("dt", term), element("dd", text)]));
@@ -202,11 +202,11 @@ function closeOnEscape({ key, target }) {
   closeDetail();
 }
 
-/** Close the chosen member's card, and return to its place in the list. */
+/** Close the chosen member's card, and return to its place in the list, or to the list if it has none. */
 function closeDetail() {
   const button = find("rows").querySelector(".chosen button");
   choose(null);
-  button?.focus();
+  (button ?? find("members")).focus();
 }
 
 async function refreshHistory() {

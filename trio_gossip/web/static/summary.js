@@ -35,6 +35,9 @@ async function refreshStatus() {
   view.keysMissing = status.keys_missing ?? "";
   showKeysMissing();
   report("status", status);
+  // No event tells that a member was forgotten.
+  const gone = [...members.values()].filter((member) => !isActive(member));
+  if (status.gone < gone.length) await refresh();
 }
 
 /** Show the card for shared state with the reason why it lacks keys, or hide it if it is just empty. */
