@@ -96,7 +96,8 @@ class Turn:
         try:
             yield
         finally:
-            await self.resume()
+            with trio.CancelScope(shield=True):  # a computation may go on after a cancelled read
+                await self.resume()
 
 
 class Cache:

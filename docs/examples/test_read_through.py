@@ -124,6 +124,25 @@ async def test_computations_read_the_cache_and_keep_the_limit(site, names):
     assert {cache.turns.value for cache in site.caches.values()} == {read_through.COMPUTATIONS_MAX}
 
 
+@pytest.mark.parametrize("part", ["warm", "cold"])
+async def test_a_computation_that_limits_the_time_of_its_read_still_waits_for_a_turn(site, part):
+    work = site.compute
+
+    async def compute(key):
+        if key in KEYS:
+            with trio.move_on_after(0.5):
+                await site.read("a", part)
+        return await work(key)
+
+    site.compute = compute
+    async with site.running(["a"]), trio.open_nursery() as nursery:
+        await site.read("a", "warm")
+        site.seconds = 1
+        for key in KEYS:
+            nursery.start_soon(site.read, "a", key)
+    assert site.busy_max == site.caches["a"].turns.value == read_through.COMPUTATIONS_MAX
+
+
 async def test_the_wait_for_a_turn_after_a_read_does_not_use_up_a_computations_time(site):
     site.parts = {key: ["logo"] for key in KEYS[:8]}
 
