@@ -5,6 +5,9 @@ import trio
 
 from tests.web.test_work import get
 from trio_gossip.services._jobs.orphans import ORPHANS_MAX, PARTING_SECONDS, Orphans
+from trio_gossip.services._jobs.record import JobRecord
+
+UNFINISHED = JobRecord(token=1)
 
 
 async def orphans_of(cluster):
@@ -13,7 +16,7 @@ async def orphans_of(cluster):
 
 def test_only_a_withdrawal_shortly_before_its_members_end_makes_an_orphan():
     now = 1000.0
-    orphans = Orphans(lambda: int(now * 1e6))
+    orphans = Orphans(lambda: int(now * 1e6), lambda _: UNFINISHED)
     orphans.note_last_deletion(b"removed", "a", is_gone=False)
     now += PARTING_SECONDS
     for name, member in [(b"parting", "a"), (b"moved", "a"), (b"other", "b")]:
@@ -25,11 +28,25 @@ def test_only_a_withdrawal_shortly_before_its_members_end_makes_an_orphan():
 
 
 def test_the_oldest_orphan_makes_room():
-    orphans = Orphans(lambda: 0)
+    orphans = Orphans(lambda: 0, lambda _: UNFINISHED)
     for number in range(ORPHANS_MAX + 1):
         orphans.note_last_deletion(b"%d" % number, "a", is_gone=True)
     assert len(orphans.held) == ORPHANS_MAX
     assert b"0" not in orphans.held
+
+
+@pytest.mark.long
+async def test_finished_jobs_displace_no_orphan(gossip_network, monkeypatch):
+    monkeypatch.setattr("trio_gossip.services._jobs.orphans.ORPHANS_MAX", 2)
+    async with gossip_network.clusters("a", "worker", "script") as (a, worker, script):
+        worker.add_singleton("lost", trio.sleep_forever)
+        await gossip_network.run_for(10)
+        await worker.leave()
+        for key in ["first", "second", "third"]:
+            await script.run_once(key, trio.lowlevel.checkpoint)
+        await script.leave()
+        await gossip_network.run_for(5)
+        assert await orphans_of(a) == [("lost", "worker")]
 
 
 @pytest.mark.long

@@ -116,8 +116,8 @@ def orphans(board: Board, config: Config) -> list[tuple[JobStatus, LastOffer]]:
             continue
         if record.newest == record.forgotten:
             continue  # an operator has forgotten it, or it has never run and cannot be forgotten
-        if record.last_success.serial >= record.token:
-            continue  # its last runner's function has returned
+        if not board.tables.orphans.is_unfinished(name):
+            continue  # the news of its success has come after its member's end
         status = status_of(board, config, name)
         if status.is_wanted or status.is_done or _has_recent_trouble(status, now, config):
             continue  # `statuses` has it

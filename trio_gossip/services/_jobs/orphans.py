@@ -15,6 +15,8 @@ from trio_gossip._util.lru import LRUDict
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from trio_gossip.services._jobs.record import JobRecord
+
 ORPHANS_MAX: Final = 1024
 """Maximum number of orphans, and separately of withdrawn jobs, that a member remembers. Beyond it
 the oldest is dropped, and the live page does not list it.
@@ -36,14 +38,24 @@ class LastOffer(NamedTuple):
 class Orphans:
     """The last offers of the jobs that no member has.
 
+    Args:
+        wall_us: The wall clock, in microseconds.
+        record_of: Returns a job's record.
+
     Attributes:
         held: The last offer of each orphan, by the job's name.
     """
 
-    def __init__(self, wall_us: Callable[[], int]) -> None:
+    def __init__(self, wall_us: Callable[[], int], record_of: Callable[[bytes], JobRecord]) -> None:
         self.held: LRUDict[bytes, LastOffer] = LRUDict()
         self._withdrawn: LRUDict[bytes, LastOffer] = LRUDict()
         self._wall_us = wall_us
+        self._record_of = record_of
+
+    def is_unfinished(self, name: bytes) -> bool:
+        """Return whether a job has had a runner, and the last one's function has not returned."""
+        record = self._record_of(name)
+        return record.last_success.serial < record.token
 
     def note_offer(self, name: bytes) -> None:
         """Note that some member has a job."""
@@ -52,8 +64,11 @@ class Orphans:
 
     def note_last_deletion(self, name: bytes, member: str, *, is_gone: bool) -> None:
         """Note that the only entry for a job was deleted, by its member or because that is gone."""
-        offers = self.held if is_gone else self._withdrawn
-        offers.put(name, LastOffer(member, self._wall_us() / 1e6), ORPHANS_MAX)
+        offer = LastOffer(member, self._wall_us() / 1e6)
+        if is_gone:
+            self._hold(name, offer)
+        else:
+            self._withdrawn.put(name, offer, ORPHANS_MAX)
 
     def note_end(self, member: str) -> None:
         """Note that a member has failed, left or been replaced."""
@@ -62,4 +77,8 @@ class Orphans:
                 continue
             del self._withdrawn[name]
             if self._wall_us() / 1e6 - offer.until < PARTING_SECONDS:
-                self.held.put(name, offer, ORPHANS_MAX)
+                self._hold(name, offer)
+
+    def _hold(self, name: bytes, offer: LastOffer) -> None:
+        if self.is_unfinished(name):  # or a batch of once-only jobs would displace the orphans
+            self.held.put(name, offer, ORPHANS_MAX)
