@@ -157,6 +157,36 @@ async def test_a_call_sends_no_request_until_an_owner_adds_the_handler(client, a
     assert sorted(script.asked) == list("bbbccc")
 
 
+async def test_calls_without_a_handler_share_one_place_at_an_owner(client, nursery, autojump_clock):
+    added = trio.Event()
+    queued = []
+
+    async def react(claim):
+        if claim is not None:
+            queued.append(claim)
+            await added.wait()
+            assert not claim()
+            raise BUSY
+        if not added.is_set():
+            raise refused("no handler")
+        return b"b"
+
+    async def give_up():
+        with trio.move_on_after(10):
+            await router(client, script).ask()
+
+    script = Script(b=[react])
+    await begin(nursery, give_up)
+    await trio.sleep(2)
+    calls = [await begin(nursery, router(client, script).ask) for _ in range(3)]
+    await trio.sleep(2)
+    assert len(queued) == 1
+    await trio.sleep(10)  # the first has given up, and the next has taken its place
+    added.set()
+    await wait_all_tasks_blocked()
+    assert (calls, len(queued)) == ([[b"b"]] * 3, 2)
+
+
 async def test_a_call_without_a_handler_tries_a_new_owner(client, nursery, autojump_clock):
     script = Script(b=[NO_HANDLER, hang], c=[b"c"])
     script.names.remove("c")

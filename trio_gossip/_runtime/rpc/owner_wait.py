@@ -18,7 +18,7 @@ import trio
 from trio_gossip._model.errors import ClusterStoppedError, GossipError, QuestionRefusedError
 from trio_gossip._runtime.exceptions import raise_unwrapped
 from trio_gossip._runtime.rpc.owner import OwnerRouter
-from trio_gossip._runtime.rpc.waiting import RETRY_SECONDS, waiting
+from trio_gossip._runtime.rpc.waiting import RETRY_SECONDS, HandlerWatch, waiting
 from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip.services._rpc.caller import TooManyCallsError
 
@@ -95,12 +95,29 @@ class WaitingOwnerRouter(OwnerRouter):
         async with ProtectedNursery() as watchers:
             end_wait = watchers.cancel_scope.cancel
             for name in self._skipped:
-                watchers.start_soon(self._watch_for_handler, name, end_wait, end_wait)
+                watchers.start_soon(self._share_watch, name, end_wait)
             while set(self._owners(len(refusing) + 1)) == refusing and not client.is_stopped:
                 # This member's drain would wait for the watchers, as for calls that are served.
                 if refusing and client.last_resort is not None:
                     break
                 await client.changed.park()
+            end_wait()
+
+    async def _share_watch(self, name: str, end_wait: Callable[[], None]) -> None:
+        """Watch an owner for all calls of the handler, or wait for the call that does.
+
+        If each queued there, they would use up the open calls that other handlers need.
+        """
+        watch = self._client.watches.setdefault((name, self._handler), HandlerWatch())
+        known = watch.changes
+
+        def on_change() -> None:
+            watch.changes += 1
+            end_wait()
+
+        async with watch.turn:
+            if watch.changes == known:
+                await self._watch_for_handler(name, on_change, on_change)
             end_wait()
 
     async def _prepare_retry(self, owner: str, error: Exception) -> bool:
