@@ -3,11 +3,13 @@
 The members promise that a rotation disturbs nothing but the calls that began before ``use``. The
 member ``x`` keeps its connections and never gets the new key. After the old key is revoked, it must
 receive nothing that is written, and nothing that it writes may arrive.
+
+A second history stops members during rotations, and deploys the others with new key files.
 """
 
 import itertools
 import random
-from contextlib import suppress
+from contextlib import aclosing, asynccontextmanager, suppress
 
 import attrs
 import pytest
@@ -17,6 +19,7 @@ from trio_gossip import (
     Config,
     Gap,
     GossipError,
+    JoinError,
     MemberFailed,
     MemberSuspected,
     MessageReceived,
@@ -27,6 +30,7 @@ from trio_gossip_transports import EncryptedTransport, Key, Keyring
 
 OLD, NEW = (Key(bytes([number]) * 32) for number in (1, 2))
 GRACE = 5.0
+LONG_GRACE = 3600.0
 OUTSIDER = "x"
 NEWCOMERS = ("m", "n")
 
@@ -271,3 +275,160 @@ async def test_a_rotation_locks_out_the_old_key_and_disturbs_no_member(
     gossip_network, gossip_seed, leaked
 ):
     await History(gossip_network, gossip_seed).play(leaked=leaked)
+
+
+class Deployments:
+    """A cluster whose members stop, return and get new key files between the steps of rotations.
+
+    At least one member always runs. A member keeps its keyring over a restart, like a key file.
+    """
+
+    def __init__(self, network, seed, nursery):
+        self.network = network
+        self.rng = random.Random(seed)
+        self.nursery = nursery
+        self.names = list("abcde"[: self.rng.randint(3, 5)])
+        self.rings = {name: self.new_file([OLD]) for name in self.names}
+        self.running = {}
+        self.stops = {}
+        self.keys = [OLD]
+        """The keys that the operator has installed, with the primary key first."""
+        self.removed = []
+        self.visitors = (f"visitor-{number}" for number in itertools.count())
+        self.incarnations = itertools.count(1000, 1000)
+        """They stand for the times of the starts, which would come from the real clock."""
+
+    def new_file(self, keys):
+        return Keyring(keys, grace=LONG_GRACE, clock=trio.current_time)
+
+    @asynccontextmanager
+    async def open(self, name, ring):
+        config = Config.lan(
+            name=name,
+            seed=self.rng.getrandbits(32),
+            incarnation=next(self.incarnations),
+            drain_timeout=0.5,
+        )
+        transport = EncryptedTransport(self.network.transport(name), ring)
+        async with aclosing(transport), open_cluster(config, transport) as member:
+            yield member
+
+    async def run_member(self, name, task_status):
+        stop = trio.Event()
+        stopped = trio.Event()
+        self.stops[name] = (stop, stopped)
+        async with self.open(name, self.rings[name]) as member:
+            task_status.started(member)
+            await stop.wait()
+        stopped.set()
+
+    async def start(self, names):
+        """Start members together. They meet each other before they meet the cluster."""
+        seeds = [member.local.address for member in self.running.values()]
+        members = [await self.nursery.start(self.run_member, name) for name in names]
+        for member in members[1:]:
+            if self.rings[member.local.name].list() == self.rings[names[0]].list():
+                await member.join([members[0].local.address])
+        await trio.sleep(self.rng.choice([0.0, 0.5]))
+        for member in members if seeds else ():
+            await member.join([self.rng.choice(seeds)])
+        self.running |= dict(zip(names, members, strict=True))
+        await trio.sleep(3)
+
+    async def stop(self, names):
+        for name in names:
+            stop, stopped = self.stops.pop(name)
+            stop.set()
+            await stopped.wait()
+            del self.running[name]
+        await trio.sleep(1)
+
+    def some_but_not_all(self):
+        return self.rng.sample(list(self.running), self.rng.randrange(len(self.running)))
+
+    async def deploy(self):
+        """Replace all running members in batches, mostly with files that have only the keys."""
+        has_new_files = self.rng.random() < 0.8
+        waiting = self.rng.sample(list(self.running), len(self.running))
+        while waiting and len(self.running) > 1:
+            size = self.rng.randrange(1, len(self.running))
+            batch = waiting[:size]
+            del waiting[:size]
+            await self.stop(batch)
+            for name in batch if has_new_files else ():
+                self.rings[name] = self.new_file(self.keys)
+            await self.start(batch)
+
+    async def bring_back(self):
+        for name in self.names:
+            if name not in self.running:
+                await self.start([name])
+
+    async def admits(self, name, key):
+        """Return whether a short-lived process with only this key can join a member."""
+        async with self.open(next(self.visitors), Keyring([key])) as visitor:
+            try:
+                await visitor.join([self.running[name].local.address])
+            except JoinError:
+                return False
+            await trio.sleep(1)
+        await trio.sleep(1)
+        return True
+
+    def operator(self):
+        return self.rng.choice(list(self.running.values())).keys
+
+    async def rotate(self, new):
+        old = self.keys[0]
+        await self.operator().install(new)
+        self.keys = [old, new]
+        if self.rng.random() < 0.3:
+            await self.deploy()
+        await self.operator().use(new)
+        self.keys = [new, old]
+
+        # Nobody has removed the old key, so a peer that lacks it must not make anybody drop it.
+        assert await self.admits(self.rng.choice(list(self.running)), new)
+        if self.rng.random() < 0.3:
+            restarted = self.some_but_not_all()
+            await self.stop(restarted)
+            await self.start(restarted)
+        await self.check()
+
+        absent = self.some_but_not_all() or [self.rng.choice(self.names)]
+        await self.stop(absent)
+        await self.operator().remove(old, leaked=self.rng.choice([True, None]))
+        self.keys = [new]
+        self.removed.append(old)
+        for _ in range(self.rng.randint(1, 2)):
+            await self.deploy()
+        await self.bring_back()
+        await self.check()
+
+    async def check(self):
+        for name, member in self.running.items():
+            assert self.rings[name].list() == tuple(self.keys)
+            assert {each.name for each in member.members() if each.is_active} == set(self.names)
+        name = self.rng.choice(self.names)
+        for key in self.keys[1:]:
+            assert await self.admits(name, key)
+        for key in self.removed:
+            assert not await self.admits(name, key)
+
+    async def play(self):
+        self.network.set_faults(latency=self.rng.choice([0.0002, 0.002, 0.02]))
+        await self.bring_back()
+        for number in range(3):
+            if self.removed and self.rng.random() < 0.4:
+                await self.rotate(self.removed.pop(self.rng.randrange(len(self.removed))))
+            else:
+                await self.rotate(Key(bytes([10 + number]) * 32))
+
+
+@pytest.mark.history(8, quick=0)
+async def test_rotations_with_restarts_and_new_files_lock_nobody_out_and_admit_no_removed_key(
+    gossip_network, gossip_seed
+):
+    async with trio.open_nursery() as nursery:
+        await Deployments(gossip_network, gossip_seed, nursery).play()
+        nursery.cancel_scope.cancel()

@@ -74,6 +74,20 @@ def test_a_member_that_was_stopped_after_the_switch_drops_the_removed_key(start,
     assert returned("list_keys") == {name: [NEW.fingerprint] for name in names}
 
 
+@in_each_direction
+def test_a_removal_is_passed_on_by_a_member_with_a_new_key_file(start, codes, tmp_path, names):
+    returning, remover = names
+    keyring = Keyring([OLD, NEW])
+    keyring.use(NEW)
+    keyring.save(tmp_path / "remover.keys")
+    with member(remover, codes[remover], keyring=tmp_path / "remover.keys") as peer:
+        peer("change_keys", "remove", OLD.text, {"leaked": True})
+        heir = start("new-heir", Keyring([NEW]), peer)
+        heir("meet", remover)
+        heir("list_keys")  # a later request than the one for the removals
+    start(returning, keyring, heir)("wait_for_one_key")
+
+
 @pytest.mark.parametrize(
     "keys",
     [

@@ -1,6 +1,6 @@
 """A member that has missed the removal of a key drops it when it returns, and keeps any other."""
 
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
 import trio
@@ -169,18 +169,90 @@ async def test_a_restarted_outdated_peer_does_not_remove_a_key_that_was_used_aga
             assert await keys_of(a) == await keys_of(b) == (NEW.fingerprint, OLD.fingerprint)
 
 
+@asynccontextmanager
+async def only_new(network, name, *seeds):
+    """Run a member with the key file of a deployment, which names no removal."""
+    async with network.cluster(name, join=seeds, keyring=ring(NEW)) as member:
+        await network.run_for(1)
+        yield member
+
+
+async def test_a_removal_reaches_processes_that_first_meet_only_each_other(gossip_network):
+    network = gossip_network
+    async with AsyncExitStack() as stack:
+        # In the kit, the incarnation stands for the time of the start.
+        opening = network.cluster("old", keyring=after_removal(), incarnation=1)
+        old = await stack.enter_async_context(opening)
+        first = await stack.enter_async_context(only_new(network, "a"))
+        for name in "bcde":
+            await stack.enter_async_context(only_new(network, name, "a"))
+        await first.join([old.local.address])
+        await network.run_for(3)
+        await old.leave()
+        await first.leave()
+        async with network.cluster("absent", join="e", keyring=after_use()) as absent:
+            await network.run_for(2)
+            assert await keys_of(absent) == (NEW.fingerprint,)
+
+
+async def test_a_member_without_the_key_learns_of_a_removal_after_its_absence(gossip_network):
+    network = gossip_network
+    async with only_new(network, "b") as b:
+        async with network.cluster("a", join="b", keyring=after_use()) as a:
+            await network.run_for(1)
+            with network.isolate("b"):
+                await network.run_for(60)
+                await a.keys.remove(OLD, leaked=True)
+            await network.wait_agreed(within=300)
+            await network.run_for(5)
+        async with network.cluster("c", join=b.local.address, keyring=after_use()) as c:
+            await network.run_for(1)
+            assert await keys_of(c) == (NEW.fingerprint,)
+
+
+async def test_an_inherited_grace_period_ends_on_time(gossip_network):
+    network = gossip_network
+    async with network.cluster("a", keyring=after_removal(GRACE)) as a, only_new(network, "b", "a"):
+        await a.leave()
+        async with network.cluster("c", join="b", keyring=after_use()) as c:
+            await network.run_for(GRACE - 15)
+            assert len(await keys_of(c)) == 2
+            await network.run_for(20)
+            assert await keys_of(c) == (NEW.fingerprint,)
+
+
+async def test_an_inherited_removal_ends_when_the_key_is_installed_again(gossip_network):
+    network = gossip_network
+    async with network.cluster("a", keyring=after_removal()) as a, only_new(network, "b", "a") as b:
+        await a.leave()
+        await b.keys.install(OLD)
+        async with network.cluster("c", join="b", keyring=after_use()) as c:
+            await network.run_for(5)
+            assert await keys_of(b) == await keys_of(c) == (NEW.fingerprint, OLD.fingerprint)
+
+
+async def test_a_newcomer_asks_three_peers_and_is_asked_by_none(gossip_network):
+    async with AsyncExitStack() as stack:
+        members = await start(stack, gossip_network, "abcdef", lambda: ring(NEW))
+        await gossip_network.run_for(10)
+        before = requests_to(members)
+        async with only_new(gossip_network, "g", "f") as newcomer:
+            await gossip_network.run_for(30)
+            assert requests_to(members) - before == 3
+            assert requests_to([newcomer]) == 0
+
+
+def requests_to(members):
+    return sum(each.statistics().engine.counters.get("key_request_done", 0) for each in members)
+
+
 @pytest.mark.parametrize(("make_ring", "most"), [(after_removal, 0), (after_use, 2)])
 async def test_a_healthy_cluster_asks_only_about_a_spare_key_and_only_after_a_full_exchange(
     gossip_network, make_ring, most
 ):
     async with AsyncExitStack() as stack:
         members = await start(stack, gossip_network, "ab", make_ring)
-
-        def requests():
-            counters = [each.statistics().engine.counters for each in members]
-            return sum(each.get("key_request_done", 0) for each in counters)
-
         await gossip_network.run_for(10)
-        before = requests()
+        before = requests_to(members)
         await gossip_network.run_for(310)  # each member opens one full exchange
-        assert requests() - before <= most
+        assert requests_to(members) - before <= most

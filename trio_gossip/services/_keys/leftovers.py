@@ -6,7 +6,8 @@ peers for their removals: when one appears, after an accusation, and after a ful
 exchange, which can be the only sign of an absence during which the peers have forgotten it.
 
 A peer must name the key as removed, with no grace left. That it lacks the key proves nothing,
-because it may never have been given it.
+because it may never have been given it. ``inheritance`` keeps a removal known while the peers are
+replaced.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip.codec import DecodeError
+from trio_gossip.services._keys.inheritance import WITNESSES, Elders, Inheritance
 from trio_gossip.services._keys.wire import (
     KeyOperation,
     KeyPhase,
@@ -34,11 +36,8 @@ if TYPE_CHECKING:
 
 PEERS_MAX: Final = 8
 """Maximum number of peers that wait to be asked. A further one replaces the one that was added
-first. Any peer that took part in a removal can name it.
+first, other than an elder. Any peer that took part in a removal can name it.
 """
-
-WITNESSES: Final = 3
-"""Number of random peers that are asked after an absence. Some may know nothing of a removal."""
 
 SPREAD_SECONDS: Final = 0.02
 """Seconds for each active member over which requests are spread, so that a newcomer is not asked by
@@ -84,10 +83,16 @@ class Leftovers:
         """When each key was last installed or removed, if this process knows that."""
         self._installed_again: set[bytes] = set()
         self._inquiries: dict[str, _Inquiry] = {}
+        self._elders = Elders()
+        self._candidates: list[str] = []
+        """Possible elders. They wait a turn, since a return is reported before its new life."""
+        self._inheritance = Inheritance()
 
     @property
     def deadline(self) -> float:
         """Return when :meth:`ask_due` has to be called next."""
+        if self._candidates:
+            return self._host.now  # a deployment may stop an elder as soon as this member runs
         return min((inquiry.due for inquiry in self._inquiries.values()), default=math.inf)
 
     def expect_install(self, key_id: bytes) -> None:
@@ -97,6 +102,7 @@ class Leftovers:
 
     def note_change(self, key_id: bytes, at: float | None) -> None:
         """Record that a key was installed or removed at this time, or at an unknown one."""
+        self._inheritance.discard(self._store.ids())
         known = {*self._store.ids(), *self._removed()}
         self._installed_again &= known
         self._changed_at = {each: when for each, when in self._changed_at.items() if each in known}
@@ -106,28 +112,37 @@ class Leftovers:
             self._changed_at[key_id] = at
 
     def removals(self) -> list[Removal]:
-        """Return what this member tells a peer about the keys that it has removed."""
-        removals: list[Removal] = []
+        """Return what this member tells a peer about removed keys, with the oldest first."""
+        now = self._host.now
+        self._inheritance.discard(self._store.ids())  # a fetched keyring may have brought one back
+        removals = self._inheritance.removals(now)
         for key_id, grace in self._removed().items():
-            at = self._changed_at.get(key_id)
-            removals.append(Removal(key_id, grace, None if at is None else self._host.now - at))
-        return removals
+            if key_id in self._changed_at:
+                removals[key_id] = Removal(key_id, grace, now - self._changed_at[key_id])
+            else:  # the key file has no times, and may be older than what the peers know
+                removals.setdefault(key_id, Removal(key_id, grace, None))
+        # A response has room only for the last ones.
+        return sorted(removals.values(), key=_age, reverse=True)
 
     def contact_began(self, peer: str) -> None:
         """Plan to ask a peer that may have seen a removal without this member."""
         self._first_contact = min(self._first_contact, self._host.now)
         if self._has_spare_keys():
             self._plan(peer, self._host.rng.uniform(0.0, SPREAD_SECONDS * self._host.active))
+        self._consider([peer])
 
     def returned(self) -> None:
         """Plan to ask some peers, because they may have taken this member for failed."""
+        self._elders = Elders()
+        peers = self._peers()
+        self._consider(peers)
         if self._has_spare_keys():
-            peers = self._peers()
             for peer in self._host.rng.sample(peers, min(len(peers), WITNESSES)):
                 self.contact_began(peer)
 
     def ask_due(self, now: float) -> None:
         """Send the requests that are due at ``now``."""
+        self._choose_elders()
         for peer, inquiry in list(self._inquiries.items()):
             if inquiry.due <= now:
                 self._inquiries.pop(peer, None)
@@ -139,16 +154,34 @@ class Leftovers:
     def _peers(self) -> list[str]:
         return [member.name for member in self._host.members() if member.name != self._host.name]
 
+    def _life_of(self, peer: str) -> int | None:
+        member = self._host.find(peer)
+        return member.life if member is not None and member.is_active else None
+
+    def _consider(self, peers: list[str]) -> None:
+        self._candidates += peers
+        self._changed()
+
+    def _choose_elders(self) -> None:
+        lives = [(self._life_of(peer), peer) for peer in self._candidates]
+        self._candidates.clear()
+        for life, peer in sorted((life, peer) for life, peer in lives if life is not None):
+            if self._elders.admit(peer, life):
+                self._plan(peer, 0.0)
+
     def _plan(self, peer: str, delay: float, attempt: int = 1) -> None:
         self._inquiries[peer] = _Inquiry(self._host.now + delay, attempt)
         if len(self._inquiries) > PEERS_MAX:
-            del self._inquiries[next(iter(self._inquiries))]
+            del self._inquiries[next(name for name in self._inquiries if name not in self._elders)]
         self._changed()
 
     def _ask(self, peer: str, attempt: int) -> None:
         host = self._host
         peers = self._peers()
-        if not peers or not self._has_spare_keys():
+        if self._elders.is_gone(peer, self._life_of(peer)):
+            self._elders.dismiss(peer)
+            self._consider(peers)
+        if not peers or not (peer in self._elders or self._has_spare_keys()):
             return
         if peer not in peers:  # it may have left during a grace period
             peer = host.rng.choice(peers)
@@ -160,6 +193,8 @@ class Leftovers:
     def _retry(self, peer: str, attempt: int) -> None:
         if attempt < ATTEMPTS_MAX:
             self._plan(peer, RETRY_SECONDS * 2 ** (attempt - 1), attempt + 1)
+        else:
+            self._elders.dismiss(peer)
 
     def _on_response(
         self, peer: str, attempt: int, asked_at: float, response: bytes | Exception
@@ -171,6 +206,9 @@ class Leftovers:
             removals = decode_removals_untrusted(response)
         except DecodeError:
             return
+        # An installed key may have been put back on purpose. If not, it is removed below.
+        installed = self._store.ids()
+        self._inheritance.add((each for each in removals if each.key_id not in installed), asked_at)
         graces: list[float] = []
         for removal in removals:
             removed_at = None if removal.age is None else asked_at - removal.age
@@ -195,3 +233,7 @@ class Leftovers:
             return False
         # A key from the start may have been put back by a deployment.
         return removed_at > self._changed_at.get(key_id, self._first_contact)
+
+
+def _age(removal: Removal) -> float:
+    return math.inf if removal.age is None else removal.age
