@@ -19,6 +19,7 @@ TTL = 3600  # seconds from the start of a computation until its value expires
 BYTES_MAX = 256 * 2**20  # for each member
 VALUE_BYTES_MAX = 3 * 2**20  # a call carries 20 MiB, and JSON can take six bytes for one
 COMPUTATIONS_MAX = 4  # at a time, for each member
+READS_MAX = 1000  # that wait at a member, and as many again from computations
 TIMEOUT = 30  # seconds for a read, which must outlast the 10 that it takes to notice a cut link
 HANDOVER_SECONDS = 10
 SERVING = "cache=serving"
@@ -26,6 +27,7 @@ SERVING = "cache=serving"
 Slot = tuple[str, str]  # a key and its version
 Entry = tuple[bytes, float]  # a value and the seconds until it expires
 READ = Call("cache.read", Slot, Entry)
+READ_PART = Call("cache.read_part", Slot, Entry)  # or a stampede keeps out the read it waits for
 HAS = Call("cache.has", Slot, bool)
 KEEP = Call("cache.keep", tuple[Slot, Entry], None)
 MISSING = b"", float("-inf"), 0  # the value, deadline and size of a slot that is not in memory
@@ -119,8 +121,9 @@ class Cache:
         if not (self.cluster.is_ready or (turn and turn.may_read)):
             raise UnavailableError("this member is not ready, and may have missed an invalidation")
         slot = key, self.versions.get_text(version_key(key), "")
+        call = READ_PART if turn else READ
         async with turn.paused() if turn else nullcontext():
-            value, _seconds_left = await self.call_owner(key, READ, slot, wait=True)
+            value, _seconds_left = await self.call_owner(key, call, slot, wait=True)
         return value
 
     async def invalidate(self, key):
@@ -197,7 +200,8 @@ class Cache:
 async def open_cache(cluster, compute):
     """Serve a part of the cache during a block. ``await compute(key)`` returns a key's bytes."""
     cache = Cache(cluster, compute)
-    cluster.answers(READ)(cache.read)
+    cluster.answers(READ, limit=READS_MAX)(cache.read)
+    cluster.answers(READ_PART, limit=READS_MAX)(cache.read)
     cluster.answers(HAS)(cache.has)
     cluster.answers(KEEP)(cache.keep)
     cluster.update_tags({"cache": "serving"})

@@ -143,6 +143,15 @@ async def test_a_computation_that_limits_the_time_of_its_read_still_waits_for_a_
     assert site.busy_max == site.caches["a"].turns.value == read_through.COMPUTATIONS_MAX
 
 
+async def test_a_stampede_leaves_room_for_the_reads_of_its_computation(site, monkeypatch):
+    monkeypatch.setattr(read_through, "READS_MAX", 5)
+    site.parts = {"page": ["logo"]}
+    async with site.running(["a"]), trio.open_nursery() as nursery:
+        for _ in range(10):
+            nursery.start_soon(site.read, "a", "page")
+    assert site.computed == {"page": 1, "logo": 1}
+
+
 async def test_the_wait_for_a_turn_after_a_read_does_not_use_up_a_computations_time(site):
     site.parts = {key: ["logo"] for key in KEYS[:8]}
 
