@@ -5,6 +5,7 @@ import pytest
 from tests.services.keys.world import INSTALL, NEW, OLD, REMOVE, KeyWorld, id_of
 from trio_gossip.services._keys.inheritance import Inheritance
 from trio_gossip.services._keys.leftovers import ATTEMPTS_MAX, PEERS_MAX
+from trio_gossip.services._keys.service import SAVE_SECONDS
 from trio_gossip.services._keys.wire import (
     IDS_MAX,
     KeyOperation,
@@ -131,3 +132,16 @@ def test_old_removals_do_not_displace_a_recent_one():
     assert len(kept) == IDS_MAX
     assert b"recent" in kept
     assert b"0" not in kept
+
+
+def test_contacts_do_not_postpone_the_next_attempt_to_save():
+    world = world_of("a")
+    service = world.services["me"]
+    attempts = []
+    service._unsaved = lambda: "the disk is full"
+    service._save_again = lambda: attempts.append(world.now)
+    for _ in range(5):
+        service.met("a", "push-pull")
+        world.now += SAVE_SECONDS / 2
+        service.handle_timeout()
+    assert len(attempts) == 2
