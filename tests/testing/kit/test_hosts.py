@@ -94,6 +94,115 @@ async def test_a_second_interface_is_advertised_first_and_may_be_unreachable(
         assert waiting.cancelled_caught is not reachable
 
 
+def movable(network, *hosts):
+    """Return a transport on each of some hosts that can change their addresses."""
+    for host in hosts:
+        network._share(host)
+    return [network.transport(host) for host in hosts]
+
+
+@pytest.mark.parametrize(
+    ("moves", "owners"),
+    [
+        ("one>x", {"x": "one", "two": "two"}),
+        ("one>x one>y", {"y": "one", "two": "two"}),
+        ("one>x one>one", {"one": "one", "two": "two"}),
+        ("one>two two>one", {"one": "two", "two": "one"}),
+        ("one>two one>x", {"x": "one", "two": "two"}),
+    ],
+)
+async def test_a_previous_address_leads_nowhere_or_to_its_new_owner(gossip_network, moves, owners):
+    one, two, sender = movable(gossip_network, "one", "two", "sender")
+    for move in moves.split():
+        gossip_network.change_address(*move.split(">"))
+    for address in {"one", "two", *moves.replace(">", " ").split()}:
+        sender.send_packet(address.encode(), Address(address, 7946))
+    await trio.sleep(1)
+    hosts = {"one": one, "two": two}
+    received = [(data, name) for name in hosts for data, _ in hosts[name].receive_packets_nowait()]
+    assert {data.decode(): name for data, name in received} == owners
+    assert sender.refusals_nowait() == []
+
+
+@pytest.mark.parametrize("mover", ["one", "two"])
+async def test_a_new_address_silences_the_open_connections(gossip_network, mover):
+    one, two = movable(gossip_network, "one", "two")
+    ends = await one.open_stream(two.local_address), (await two.accept_stream())[0]
+    gossip_network.change_address(mover, "new")
+    gossip_network.heal()
+    for end in ends:
+        await end.send_all(b"x")
+    for end in ends:
+        with trio.move_on_after(60) as waiting:
+            await end.receive_some()
+        assert waiting.cancelled_caught
+        end.watch(10)
+        with pytest.raises(trio.BrokenResourceError, match="keepalive"):
+            await end.receive_some()
+
+
+@pytest.mark.parametrize(("dialled", "address"), [("127.0.0.1", "new"), ("one", "one")])
+async def test_loopback_and_a_renewed_lease_keep_their_connections(
+    gossip_network, dialled, address
+):
+    (one,) = movable(gossip_network, "one")
+    stream = await one.open_stream(Address(dialled, 7946))
+    gossip_network.change_address("one", address)
+    await stream.send_all(b"x")
+    assert await (await one.accept_stream())[0].receive_some() == b"x"
+
+
+@pytest.mark.parametrize("mover", ["one", "two"])
+async def test_a_dial_does_not_outlast_the_address_of_either_end(gossip_network, nursery, mover):
+    one, two = movable(gossip_network, "one", "two")
+    with gossip_network.isolate("one"):
+        nursery.start_soon(one.open_stream, two.local_address)
+        await trio.sleep(1)
+        gossip_network.change_address(mover, "new")
+    await trio.sleep(60)
+    assert one.statistics().streams_opened == 0
+
+
+async def test_a_socket_that_is_bound_to_a_lost_address_sends_nothing(gossip_network):
+    one, two = movable(gossip_network, "one", "two")
+    gossip_network._routes.bound[one.local_address] = "one"
+    gossip_network.change_address("one", "new")
+    one.send_packet(b"x", two.local_address)
+    await trio.sleep(1)
+    assert two.receive_packets_nowait() == []
+
+
+async def test_a_virtual_address_follows_its_host(gossip_network):
+    one, two = movable(gossip_network, "one", "two")
+    gossip_network.virtual_address("service", "one")
+    gossip_network.change_address("one", "new")
+    two.send_packet(b"x", Address("service", 7946))
+    assert await one.receive_packets() == [(b"x", two.local_address)]
+
+
+@pytest.mark.long
+def test_a_worker_advertises_the_new_address_of_its_host(network):
+    async def test():
+        network.add_host("one")
+        network.change_address("one", "10.0.0.1")
+        async with (
+            workers(network, "one", "a") as (a,),
+            workers(network, "two", "b", join="10.0.0.1") as (b,),
+        ):
+            network.change_address(a, "10.0.0.2")
+            await sleep(10)
+            await network.wait_agreed()
+            assert {str(each.address) for each in b.members()} == {"10.0.0.2:7946", "two:7946"}
+
+    network.run(test)
+
+
+async def test_a_member_without_a_host_keeps_its_address(gossip_network):
+    async with gossip_network.cluster("a"):
+        with pytest.raises(ValueError, match="start its processes with host="):
+            gossip_network.change_address("a", "new")
+
+
 async def test_a_virtual_address_leads_to_each_of_its_hosts(gossip_network):
     one, two = map(gossip_network.transport, ("one", "two"))
     with gossip_network.virtual_address("service", "one", "two"):

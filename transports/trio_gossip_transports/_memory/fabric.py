@@ -80,8 +80,8 @@ class Endpoint:
     backlog: deque[tuple[MemoryStream, Address]] = attrs.Factory(
         deque[tuple[MemoryStream, Address]]
     )
-    streams: dict[MemoryStream, None] = attrs.Factory(dict[MemoryStream, None])
-    """The open streams. A dict serves as an ordered set."""
+    streams: dict[MemoryStream, str] = attrs.Factory(dict[MemoryStream, str])
+    """The open streams, each with the address at which its peer sees this end."""
     counts: Counter[str] = attrs.Factory(Counter[str])
     changed: Signal = attrs.Factory(Signal)
     """Notified when the backlog changes, and when the transport closes."""
@@ -140,6 +140,10 @@ class Fabric:
                 return Address(address, port)
         return Address(host, port)
 
+    def has_lost(self, host: str, address: str) -> bool:
+        """Return whether a host has given up an address, which only the test kit's hosts do."""
+        return False
+
     def path(self, source: str, target: str, *, create: bool = False) -> Path:
         """Return the path from ``source`` to ``target``.
 
@@ -167,7 +171,9 @@ class Fabric:
         host, port = sender.address
         destination = self.route(host, address)
         path = self.path(host, destination.host)
-        if path.cut_since is not None or not path.faults.datagrams:
+        source = self.source(host, port, address.host)
+        is_dropped = path.cut_since is not None or not path.faults.datagrams
+        if is_dropped or self.has_lost(host, source.host):
             self.count("cut", sender)
             return
         arrivals, is_held = path.plan(trio.current_time())
@@ -178,7 +184,7 @@ class Fabric:
         if is_held:
             self.count("reordered", sender)
         target = self.endpoints.get(destination)
-        packet = Packet(data, self.source(host, port, address.host))
+        packet = Packet(data, source)
         for arrival in arrivals:
             if target is None:
                 self.refuse(sender, address, arrival)

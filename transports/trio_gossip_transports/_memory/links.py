@@ -129,6 +129,13 @@ class Path:
         self._rng = random.Random(f"{seed} packets {source}:{target}")
         self._stream_rng = random.Random(f"{seed} streams {source}:{target}")
 
+    @classmethod
+    def cut_for_good(cls, since: float) -> Path:
+        """Return a cut path that belongs to no network, so that nothing heals it."""
+        path = cls(Faults(), 0, "", "")
+        path.cut_since = since
+        return path
+
     def change(self, faults: Faults) -> None:
         """Replace the fault settings. If this lifts a firewall, blocked dials are retried."""
         is_opened = faults.streams and not self.faults.streams

@@ -130,6 +130,8 @@ class MemoryTransport(Transport[MemoryStatistics]):
         await trio.lowlevel.checkpoint()
         host = self._endpoint.address.host
         destination = self._fabric.route(host, address)
+        source = self._fabric.source(*self._endpoint.address, address.host)
+        ends = (host, source.host), (destination.host, address.host)
         there = self._fabric.path(host, destination.host)
         back = self._fabric.path(destination.host, host)
         due = math.nan  # when the round trip ends, or NaN if it has not begun
@@ -138,7 +140,8 @@ class MemoryTransport(Transport[MemoryStatistics]):
             now = trio.current_time()
             peer = self._fabric.endpoints.get(destination)
             is_cut = there.cut_since is not None or back.cut_since is not None
-            if is_cut or not there.faults.streams:
+            has_moved = any(self._fabric.has_lost(*end) for end in ends)
+            if is_cut or has_moved or not there.faults.streams:
                 due = math.nan  # restart the round trip once the path is restored
                 await Signal.wait_any(self._endpoint.changed, there.changed, back.changed)
             elif math.isnan(due):
@@ -207,10 +210,11 @@ class MemoryTransport(Transport[MemoryStatistics]):
 
     def _connect(self, peer: Endpoint, there: Path, back: Path, target: str) -> MemoryStream:
         ours, theirs = stream_pair(there, back, self._endpoint.forget_stream, peer.forget_stream)
-        for owner, stream in ((self._endpoint, ours), (peer, theirs)):
-            owner.streams[stream] = None
         port = EPHEMERAL_PORTS[next(self._ports) % len(EPHEMERAL_PORTS)]
-        peer.backlog.append((theirs, self._fabric.source(self.local_address.host, port, target)))
+        source = self._fabric.source(self.local_address.host, port, target)
+        self._endpoint.streams[ours] = source.host
+        peer.streams[theirs] = target
+        peer.backlog.append((theirs, source))
         peer.changed.notify()
         self._fabric.count("streams_opened", self._endpoint)
         return ours

@@ -13,7 +13,7 @@ import trio
 from trio_gossip._model.addresses import Address
 from trio_gossip._runtime.exposure import is_loopback
 from trio_gossip_transports._memory.fabric import Fabric
-from trio_gossip_transports._memory.links import Faults, Path
+from trio_gossip_transports._memory.links import Path
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -31,12 +31,6 @@ class Interface(NamedTuple):
     is_reachable: bool
 
 
-def _dead_end() -> Path:
-    path = Path(Faults(), 0, _NOWHERE, _NOWHERE)
-    path.cut_since = -math.inf
-    return path
-
-
 @attrs.define(eq=False)
 class Routes(Fabric):
     """A fabric in which a host's name is only one of its addresses.
@@ -47,6 +41,8 @@ class Routes(Fabric):
         virtual: The hosts behind each virtual address.
         bound: For each endpoint that does not listen on all addresses of its host, its address.
         borrowed: The endpoints that stand for a single socket, and not for a member's two.
+        moved: The address of each host that has changed it, the latest change last.
+        vacated: The addresses that a host has ever given up.
     """
 
     shared: set[str] = attrs.Factory(set[str])
@@ -54,26 +50,61 @@ class Routes(Fabric):
     virtual: dict[str, Sequence[str]] = attrs.Factory(dict[str, "Sequence[str]"])
     bound: dict[Address, str] = attrs.Factory(dict[Address, str])
     borrowed: set[Address] = attrs.Factory(set[Address])
+    moved: dict[str, str] = attrs.Factory(dict[str, str])
+    vacated: set[str] = attrs.Factory(set[str])
     _rng: random.Random = attrs.field(init=False)
-    _dead_end: Path = attrs.field(init=False, factory=_dead_end)
+    _dead_end: Path = attrs.field(init=False, factory=lambda: Path.cut_for_good(-math.inf))
 
     def __attrs_post_init__(self) -> None:
         self._rng = random.Random(f"{self.seed} virtual addresses")
+
+    def address_of(self, host: str) -> str:
+        """Return a host's address on the cluster's network, which at first is its name."""
+        return self.moved.get(host, host)
+
+    def move(self, host: str, address: str) -> None:
+        """Give a host another address, and silence the streams that used its previous one."""
+        previous = self.address_of(host)
+        if address == previous:
+            return
+        self.vacated.add(previous)
+        self.moved.pop(host, None)
+        self.moved[host] = address
+        for endpoint in self.endpoints.values():
+            if endpoint.address.host == host:
+                for stream, seen_at in endpoint.streams.items():
+                    if seen_at == previous or seen_at in self.virtual:
+                        stream.sever()
+
+    def has_lost(self, host: str, address: str) -> bool:
+        """Return whether a host has given up an address."""
+        return address in self.vacated and not self.is_own(host, address)
+
+    def _owner_of(self, address: str) -> str:
+        """Return the host that has an address. Of two, it is the one that took it last."""
+        for host in reversed(self.moved):
+            if self.moved[host] == address:
+                return host
+        is_name_of_host = address in self.hosts and address not in self.moved
+        return address if is_name_of_host or address not in self.vacated else _NOWHERE
 
     def is_own(self, host: str, address: str) -> bool:
         """Return whether an address belongs to one of a host's interfaces."""
         second = self.interfaces.get(host)
         is_local = host in self.shared and is_loopback(Address(address, 0))
-        return is_local or address in (host, second and second.address)
+        return is_local or address in (self.address_of(host), second and second.address)
 
     def route(self, host: str, address: Address) -> Address:
         """Return the endpoint address that traffic from ``host`` to ``address`` reaches."""
-        if not (self.shared or self.virtual or self.interfaces):
+        if not (self.shared or self.virtual or self.interfaces or self.moved):
             return super().route(host, address)  # No host has more than one address.
         if address.host in self.virtual:
             # Like a load balancer, a virtual address leads to any of the hosts behind it.
-            address = address._replace(host=self._rng.choice(self.virtual[address.host]))
+            chosen = self._rng.choice(self.virtual[address.host])
+            address = address._replace(host=self.address_of(chosen))
         found = super().route(host, address)
+        if self.moved and address.host not in self.added:
+            found = address._replace(host=self._owner_of(address.host))
         for owner, interface in self.interfaces.items():
             if interface.address == address.host:
                 found = address._replace(host=owner if interface.is_reachable else _NOWHERE)
@@ -95,9 +126,11 @@ class Routes(Fabric):
         """Return the address of the interface through which a host sends to ``target``."""
         if self.is_own(host, target):
             return target
-        is_inside = target in self.hosts or target in self.virtual or target in self.added
         second = self.interfaces.get(host)
-        return host if is_inside or second is None else second.address
+        inside = self.hosts, self.virtual, self.added, self.vacated, self.moved.values()
+        if second is None or any(target in addresses for addresses in inside):
+            return self.address_of(host)
+        return second.address
 
     def path(self, source: str, target: str, *, create: bool = False) -> Path:
         """Return the path from ``source`` to ``target``."""
