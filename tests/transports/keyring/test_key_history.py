@@ -1,16 +1,21 @@
 """Removed and former keys outlast other changes and restarts, whatever the host's clocks show."""
 
+import os
+
 import pytest
 
 from tests.transports.encrypted_helpers import K1, K2, K3, rotated
 from trio_gossip_transports import Key, Keyring
 from trio_gossip_transports._keyring import keyring as module
 from trio_gossip_transports._keyring.file import read_key_file, write_keys
-from trio_gossip_transports._keyring.keyring import HANDOVER_SECONDS, RETIRED_MAX
+from trio_gossip_transports._keyring.keyring import HANDOVER_SECONDS, RETIRED_MAX, removed_keys
 
 ID1 = Key(K1).id
 SPARE, NEW = Key(b"s" * 16), Key(b"n" * 16)
 GRACE = 100
+HOUR = 3600
+DAY = 24 * HOUR
+YEAR = 365 * DAY
 
 
 class Clocks:
@@ -97,6 +102,52 @@ def test_the_latest_removed_keys_are_loaded_each_with_its_own_end(clocks, path):
     ring = Keyring.load(path)
     oldest, *latest = (ring.grace_left(key.id) for key in ends)
     assert (oldest, latest) == (0, list(ends.values())[1:])
+
+
+def load_at(clocks, path, seconds, *, period=DAY, modified=0, **options):
+    """Load a file in which ``K1`` is retired. The times count from the start of its period."""
+    write_keys(path, [Key(K2)], [(Key(K1), clocks.unix + period)], [ID1])
+    os.utime(path, (clocks.unix + modified,) * 2)
+    clocks.unix += seconds
+    return Keyring.load(path, autosave=True, **options)
+
+
+@pytest.mark.parametrize(
+    ("seconds", "file", "left"),
+    [
+        pytest.param(-50 * YEAR, {}, 0, id="far in the past"),
+        pytest.param(-3 * HOUR, {}, 0, id="hours in the past"),
+        pytest.param(-YEAR, {"modified": -YEAR}, 0, id="mounted by the wrong clock"),
+        pytest.param(-HOUR, {}, DAY, id="written by a clock a little ahead"),
+        pytest.param(HOUR, {"modified": YEAR}, DAY - HOUR, id="copied by a clock far ahead"),
+        pytest.param(0, {"period": 7 * DAY}, DAY, id="a long period"),
+        pytest.param(-DAY, {"period": 7 * DAY}, 0, id="before a long period"),
+        pytest.param(0, {"period": YEAR, "grace": YEAR}, YEAR, id="the keyring's long period"),
+    ],
+)
+def test_a_retired_key_does_not_count_before_its_period(clocks, path, seconds, file, left):
+    ring = load_at(clocks, path, seconds, **file)
+    assert ring.grace_left(ID1) == left
+    assert ring.find_retired(ID1) == (Key(K1) if left else None)
+
+
+@pytest.mark.parametrize("at_boot", [-YEAR, 0])
+@pytest.mark.parametrize(("corrected", "left"), [(HOUR, DAY - HOUR), (30 * DAY, 0)])
+def test_a_clock_that_is_corrected_after_the_boot_decides(clocks, path, at_boot, corrected, left):
+    ring = load_at(clocks, path, at_boot)
+    clocks.unix += corrected - at_boot
+    assert ring.grace_left(ID1) == left
+
+
+def test_a_save_in_the_past_gives_a_retired_key_no_new_period(clocks, path):
+    load_at(clocks, path, -YEAR).install(NEW)
+    assert Keyring.load(path).find_retired(ID1) is None
+
+
+def test_a_removal_is_remembered_after_its_grace_and_a_restart(clocks, path):
+    rotated(Keyring([K1], grace=GRACE, path=path))
+    clocks.run_for(GRACE)
+    assert removed_keys(Keyring.load(path)) == {ID1: 0}
 
 
 CHANGES = {
