@@ -4,7 +4,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.transports.encrypted_helpers import K1, K2, K3, switched
+from tests.transports.encrypted_helpers import K1, K2, K3, rotated, switched
+from trio_gossip._model.refusals import is_locked_out
 from trio_gossip_transports import Key, Keyring
 from trio_gossip_transports._encrypted.sealing.streams import (
     ACCEPTOR,
@@ -139,12 +140,41 @@ def test_an_impossible_length_is_rejected_before_the_record_arrives(size):
 # -- incompatible peers ----------------------------------------------------------------
 
 
-def test_an_unknown_key_is_refused_with_its_id():
+def test_an_unknown_key_is_refused_with_the_id_of_the_primary_key():
     opener, acceptor = ends(ours=[K2])
     assert_rejected(acceptor, take_outgoing(opener), "key that is not on our keyring")
     refusal = take_outgoing(acceptor)
-    assert refusal == bytes((REFUSAL, 1)) + ID2
+    assert refusal == bytes((REFUSAL, 1)) + ID1
     assert_rejected(opener, refusal, "does not know our key")
+
+
+@pytest.mark.parametrize(
+    ("change", "seconds", "expected"),
+    [
+        pytest.param(lambda ring: ring.remove(K1), 0, True, id="removed"),
+        pytest.param(lambda ring: ring.remove(K1, grace=10), 10, True, id="past its grace"),
+        pytest.param(lambda ring: ring.remove(K1, grace=10), 9, False, id="in its grace"),
+        pytest.param(lambda ring: None, 0, False, id="former"),
+        pytest.param(lambda ring: ring.replace([Key(K3)]), 10**6, False, id="unconfirmed"),
+    ],
+)
+def test_a_refuser_is_locked_out_only_if_its_key_is_removed_for_good(change, seconds, expected):
+    now = 0
+    ring = Keyring([K1, K2], clock=lambda: now)
+    ring.use(K2)
+    change(ring)
+    now += seconds
+    opener, acceptor = ends(ours=ring)
+    assert_rejected(acceptor, take_outgoing(opener), "not on our keyring")
+    error = assert_rejected(opener, take_outgoing(acceptor), "does not know our key")
+    assert is_locked_out(error) is expected
+
+
+def test_a_refusal_that_repeats_our_key_locks_nobody_out_even_if_that_was_removed_meanwhile():
+    ring = Keyring([K1])
+    opener, _ = ends(ours=ring)
+    rotated(ring, leaked=True)
+    assert_rejected(opener, bytes((REFUSAL, 1)) + ID1, "does not know our key$")
 
 
 def test_a_label_mismatch_fails_the_handshake():
