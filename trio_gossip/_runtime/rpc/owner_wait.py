@@ -17,8 +17,9 @@ import trio
 
 from trio_gossip._model.errors import ClusterStoppedError, GossipError, QuestionRefusedError
 from trio_gossip._runtime.exceptions import raise_unwrapped
+from trio_gossip._runtime.rpc.client import HandlerWatch
 from trio_gossip._runtime.rpc.owner import OwnerRouter
-from trio_gossip._runtime.rpc.waiting import RETRY_SECONDS, HandlerWatch, waiting
+from trio_gossip._runtime.rpc.waiting import RETRY_SECONDS, waiting
 from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip.services._rpc.caller import TooManyCallsError
 

@@ -6,7 +6,6 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-import attrs
 import trio
 
 if TYPE_CHECKING:
@@ -19,19 +18,6 @@ RETRY_SECONDS: Final = 1.0
 """Seconds after which a waiting call retries a member that was unreachable or refused to queue it.
 All other members announce a free slot themselves.
 """
-
-
-@attrs.define
-class HandlerWatch:
-    """What the calls share that wait for one member to add one handler.
-
-    Attributes:
-        turn: Held by the one call that queues at the member.
-        changes: The number of times that such a call has had a reason to try again.
-    """
-
-    turn: trio.Lock = attrs.field(factory=trio.Lock)
-    changes: int = 0
 
 
 @contextmanager
