@@ -1,5 +1,6 @@
 """Removed and former keys outlast other changes and restarts, whatever the host's clocks show."""
 
+import math
 import os
 
 import pytest
@@ -148,6 +149,12 @@ def test_a_removal_is_remembered_after_its_grace_and_a_restart(clocks, path):
     rotated(Keyring([K1], grace=GRACE, path=path))
     clocks.run_for(GRACE)
     assert removed_keys(Keyring.load(path)) == {ID1: 0}
+
+
+def test_an_infinite_grace_period_outlasts_a_restart(clocks, path):
+    rotated(Keyring([K1], grace=math.inf, path=path))
+    clocks.run_for(YEAR)
+    assert Keyring.load(path, grace=math.inf).find_retired(ID1) == Key(K1)
 
 
 CHANGES = {
