@@ -8,6 +8,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection
     from contextlib import AbstractContextManager
 
+    from trio import TaskStatus
     from trio.abc import HalfCloseableStream, Stream
 
     from trio_gossip._model.addresses import Address
@@ -43,6 +44,26 @@ class QuerySocket(Protocol):
 
     async def receive(self) -> tuple[bytes, int]:
         """Return the next datagram and its source port."""
+        ...
+
+
+class NoNetworkError(OSError):
+    """A broadcast could be sent on no network, so the lack of responses says nothing."""
+
+    def __str__(self) -> str:
+        """Return the reason, without the number that marks the failure as temporary."""
+        return str(self.strerror)
+
+
+class BroadcastSocket(Protocol):
+    """A datagram socket for queries to all members on the local IPv4 networks."""
+
+    def send(self, data: bytes) -> None:
+        """Broadcast a datagram, which may be lost, or raise :class:`NoNetworkError`."""
+        ...
+
+    async def receive(self) -> tuple[bytes, Address]:
+        """Return the next datagram and its source. Call this only after a successful send."""
         ...
 
 
@@ -88,6 +109,20 @@ class Locator(Protocol):
 
         Raises:
             OSError: No socket can be opened.
+        """
+        ...
+
+    def open_broadcasts(self) -> AbstractContextManager[BroadcastSocket]:
+        """Open a socket for broadcasts."""
+        ...
+
+    async def serve_broadcasts(
+        self, respond: Callable[[bytes, str], bytes | None], *, task_status: TaskStatus[None]
+    ) -> None:
+        """Respond to broadcasts from this member's own port, until cancelled.
+
+        Raises:
+            OSError: Another program has the port for broadcasts.
         """
         ...
 

@@ -83,8 +83,13 @@ def encode_query(
 def is_refused_kin(query: bytes, response: bytes) -> bool:
     """Return whether a process of this cluster says in a query that its target refuses it."""
     *_, is_refused = _QUERY.unpack_from(query)
+    return bool(is_refused) and is_for_kin(response)
+
+
+def is_for_kin(response: bytes) -> bool:
+    """Return whether a response goes to a process with the same cluster name and label."""
     _, _, kinship, *_ = _RESPONSE.unpack_from(response)
-    return bool(is_refused and kinship == Kinship.SAME)
+    return bool(kinship == Kinship.SAME)
 
 
 def respond_untrusted(

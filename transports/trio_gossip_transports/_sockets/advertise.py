@@ -5,14 +5,19 @@ The routing table is queried by connecting UDP sockets, which sends no packets.
 
 from __future__ import annotations
 
+import os
 import socket
 import struct
+import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from trio_gossip._model.addresses import Address
 from trio_gossip._util.logs import get_logger
 from trio_gossip_transports._sockets.addresses import address_of, parse_literal
+
+if sys.platform == "linux":
+    import fcntl
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Sequence
@@ -25,6 +30,9 @@ _REMOTE_HOSTS = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}
 # Multicast groups beyond link scope (RFC 5771, RFC 4291), for which the system must choose a
 # routable source address.
 _MULTICAST_GROUPS = {socket.AF_INET: "239.255.255.250", socket.AF_INET6: "ff0e::1"}
+
+_SIOCGIFFLAGS = 0x8913
+_IFF_RUNNING = 0x40
 
 _PEERS_CHECKED = 8
 """Maximum number of peers whose routes are checked. One is enough, unless it is on this host."""
@@ -63,6 +71,25 @@ def find_advertised(bound: Address, *, is_dual: bool) -> Address:
 def has_address(family: socket.AddressFamily) -> bool:
     """Return whether this host has an address of a family at which other hosts may reach it."""
     return bool(_source_towards(_REMOTE_HOSTS[family], family) or any(_on_interfaces(family)))
+
+
+def linked_ipv4_hosts() -> list[str]:
+    """Return this host's address on each of its IPv4 networks."""
+    hosts = list(_on_interfaces(socket.AF_INET, is_wanted=_has_link))
+    if sys.platform == "win32":
+        # Windows takes no ip_mreqn, but lists its addresses for an empty name.
+        with suppress(OSError):
+            hosts += [str(raw[0]) for *_, raw in socket.getaddrinfo("", 0, socket.AF_INET)]
+    return [host for host in dict.fromkeys(hosts) if _is_advertisable(host)]
+
+
+def _has_link(probe: socket.socket, interface: str) -> bool:
+    """Return whether an interface is running. On Linux, an unused Docker bridge is not."""
+    if sys.platform == "linux":
+        request = struct.pack("16s24x", os.fsencode(interface))  # struct ifreq of netdevice(7)
+        (flags,) = struct.unpack_from("16xH", fcntl.ioctl(probe, _SIOCGIFFLAGS, request))
+        return bool(flags & _IFF_RUNNING)
+    return True
 
 
 def is_local(host: str) -> bool:
@@ -110,7 +137,10 @@ def refresh_advertised(
     return current
 
 
-def _on_interfaces(family: socket.AddressFamily) -> Iterator[str]:
+def _on_interfaces(
+    family: socket.AddressFamily,
+    is_wanted: Callable[[socket.socket, str], bool] = lambda _probe, _interface: True,
+) -> Iterator[str]:
     """Yield the advertisable addresses of the interfaces, including those without a route.
 
     Each address is found as the source that the system would use for a multicast packet on that
@@ -120,7 +150,7 @@ def _on_interfaces(family: socket.AddressFamily) -> Iterator[str]:
         interfaces = socket.if_nameindex()
     except OSError:  # out of file descriptors
         return
-    for index, _ in interfaces:
+    for index, name in interfaces:
         with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
             if family is socket.AF_INET6:
                 probe.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_IF, index)
@@ -129,7 +159,7 @@ def _on_interfaces(family: socket.AddressFamily) -> Iterator[str]:
                 probe.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_IF, wanted)
             probe.connect((_MULTICAST_GROUPS[family], 9))
             host = address_of(probe.getsockname()).host
-            if _is_advertisable(host):
+            if _is_advertisable(host) and is_wanted(probe, name):
                 yield host
 
 

@@ -6,7 +6,7 @@ import errno
 import io
 import os
 import socket
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, cast
 
@@ -21,6 +21,7 @@ from trio_gossip._util.run_mark import find_test_run
 from trio_gossip_transports._sockets.accept import Accepter
 from trio_gossip_transports._sockets.advertise import is_local
 from trio_gossip_transports._sockets.bind import is_taken, listen_beside
+from trio_gossip_transports._sockets.broadcast import UdpBroadcasts, serve_broadcasts
 from trio_gossip_transports._sockets.dial import dial
 
 if TYPE_CHECKING:
@@ -113,6 +114,18 @@ class SocketLocator:
                 with suppress(OSError):  # a firewall may admit only the members' own addresses
                     udp.bind((self._source[0], 0, *self._source[2:]))
             yield _UdpQuerySocket(udp, cast("SocketAddress", target))
+
+    @contextmanager
+    def open_broadcasts(self) -> Generator[UdpBroadcasts]:
+        """Open a socket for broadcasts."""
+        with ExitStack() as closing:
+            yield UdpBroadcasts(self._transport.local_address, closing)
+
+    async def serve_broadcasts(
+        self, respond: Callable[[bytes, str], bytes | None], *, task_status: trio.TaskStatus[None]
+    ) -> None:
+        """Respond to broadcasts from the transport's port, until cancelled."""
+        await serve_broadcasts(self._transport, respond, task_status)
 
     def is_taken(self, port: int) -> bool:
         """Return whether a process of this host that could be a member listens on a port."""

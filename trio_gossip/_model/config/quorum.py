@@ -98,6 +98,8 @@ def _entry_error(entry: str) -> str | None:
         seed = parse_seed(entry)
     except LocalProtocolError as error:
         return _describe_subnet(entry) if _is_subnet(entry) else str(error)
+    if seed.is_lan:
+        return f"{entry!r} is only a seed; {WHAT_TO_LIST}"
     if seed.is_service:
         return f"{entry!r} names SRV records; list the name or address of each machine instead"
     if seed.has_port:

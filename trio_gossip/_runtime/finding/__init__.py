@@ -1,7 +1,7 @@
 """Finding the cluster on real hosts: beacons, searches, and refusals by its members.
 
 ``_runtime/join.py`` resolves the seeds. The engine retries those with a port, and this package
-searches the hosts of the others. ``refusals.py`` keeps a refused member unready, and
-``_runtime/own_address.py`` chooses the advertised address. ``tests/runtime/finding/histories.py``
-plays random start-ups.
+searches the hosts of the others. ``lan.py`` finds seeds by broadcast, ``refusals.py`` keeps a
+refused member unready, and ``_runtime/own_address.py`` chooses the advertised address.
+``tests/runtime/finding/histories.py`` plays random start-ups.
 """

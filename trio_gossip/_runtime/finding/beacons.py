@@ -22,6 +22,7 @@ from trio_gossip.codec._beacon import (
     Beacon,
     Kinship,
     encode_query,
+    is_for_kin,
     is_refused_kin,
     parse_response_untrusted,
     respond_untrusted,
@@ -103,6 +104,18 @@ class Beacons:
             self._finding.record_refusing(source, now)
             self._host.remark(Remark("refusing", self._finding.describe_refusing(now) or ""))
         return response
+
+    def respond_to_kin(self, query: bytes, source: str) -> bytes | None:
+        """Return the response to a broadcast, which other clusters do not get."""
+        if not self._host.engine.local.is_active:  # a member that has left admits nobody
+            return None
+        response = self.respond(query, source)
+        return response if response is not None and is_for_kin(response) else None
+
+    def seed_queries(self, nonce: bytes) -> list[bytes]:
+        """Return a query for each form of the labels that a seed may have."""
+        cluster = self._host.engine.cluster_id
+        return [encode_query(nonce, cluster, form) for form in self._labels(is_public=True)]
 
     def _established_ms(self) -> int:
         """Return this member's age for its beacon. Only one that is not established has 0."""

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
-from trio_gossip._model.seeds import member_ports
+from trio_gossip._model.seeds import member_ports, names_lan
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -41,7 +41,7 @@ NAMED_MAX: Final = 8
 def _phrase(seed: str, targets: Sequence[Address]) -> str:
     """Return a seed as the user wrote it, followed by the hosts that this does not show."""
     if not targets:
-        return f"{seed} (it does not resolve)"
+        return seed if names_lan([seed]) else f"{seed} (it does not resolve)"
     hosts = list(dict.fromkeys(target.host for target in targets if target.host not in seed))
     if len(hosts) > NAMED_MAX:
         hosts[NAMED_MAX:] = [f"and {len(hosts) - NAMED_MAX} more"]
@@ -192,7 +192,12 @@ class Silence:
         """Return the vacant seeds, and the names that have never resolved."""
         if not self._peers.remote:  # then they are reported as silent
             return []
-        unresolved = [(seed, None) for seed, target in self._silent_since if target is None]
+        # Most members leave the broadcasts to their peers, and so have no targets for that seed.
+        unresolved = [
+            (seed, None)
+            for seed, target in self._silent_since
+            if target is None and not names_lan([seed])
+        ]
         return _phrases([*self._elsewhere(_HostState.VACANT), *unresolved])
 
     def _elsewhere(self, state: _HostState) -> list[tuple[str, Address]]:

@@ -41,6 +41,7 @@ class Routes(Fabric):
         virtual: The hosts behind each virtual address.
         bound: For each endpoint that does not listen on all addresses of its host, its address.
         borrowed: The endpoints that stand for a single socket, and not for a member's two.
+        listeners: The endpoints that hear broadcasts.
         moved: The address of each host that has changed it, the latest change last.
         vacated: The addresses that a host has ever given up.
     """
@@ -50,6 +51,7 @@ class Routes(Fabric):
     virtual: dict[str, Sequence[str]] = attrs.Factory(dict[str, "Sequence[str]"])
     bound: dict[Address, str] = attrs.Factory(dict[Address, str])
     borrowed: set[Address] = attrs.Factory(set[Address])
+    listeners: list[Address] = attrs.Factory(list[Address])
     moved: dict[str, str] = attrs.Factory(dict[str, str])
     vacated: set[str] = attrs.Factory(set[str])
     _rng: random.Random = attrs.field(init=False)

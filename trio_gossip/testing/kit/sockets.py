@@ -15,8 +15,9 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from trio_gossip._model.addresses import Address
+from trio_gossip._model.addresses import PORT_DEFAULT, Address
 from trio_gossip._model.locator import QUERY_PREFIX
+from trio_gossip._model.seeds import LAN
 from trio_gossip._runtime.exposure import is_loopback
 from trio_gossip.testing.kit.routes import LOOPBACK
 from trio_gossip.testing.kit.wire import GatedStream, Wire
@@ -197,6 +198,30 @@ class HostWire(Wire):
         with self._borrow(0) as endpoint:
             yield _MemoryQuerySocket(self, endpoint, host)
 
+    @contextmanager
+    def open_broadcasts(self) -> Generator[_MemoryBroadcastSocket]:
+        """Open an endpoint for broadcasts. All hosts are on one network."""
+        with self._borrow(0) as endpoint:
+            yield _MemoryBroadcastSocket(self, endpoint)
+
+    async def serve_broadcasts(
+        self, respond: Callable[[bytes, str], bytes | None], *, task_status: trio.TaskStatus[None]
+    ) -> None:
+        """Respond to broadcasts, until cancelled. Endpoints share no port, so this has its own."""
+        with self._borrow(0) as endpoint:
+            self._routes.listeners.append(endpoint.local_address)
+            try:
+                task_status.started()
+                while True:
+                    packets = await endpoint.receive_packets()
+                    await self.gate.wait()
+                    for query, source in packets:
+                        response = respond(query, source.host)
+                        if response is not None and not self._is_closed:
+                            self.send_packet(response, source)
+            finally:
+                self._routes.listeners.remove(endpoint.local_address)
+
     def service_resolver(self) -> Callable[[str], Awaitable[list[ServiceRecord]]]:
         """Return a function that finds no SRV records, so that the service's domain is used."""
 
@@ -225,6 +250,32 @@ class _MemoryQuerySocket:
             self._endpoint.refusals_nowait()
         data, source = self._unread.popleft()
         return data, source.port
+
+
+class _MemoryBroadcastSocket:
+    def __init__(self, wire: HostWire, endpoint: MemoryTransport) -> None:
+        self._wire = wire
+        self._endpoint = endpoint
+        self._unread: deque[Packet] = deque()
+
+    def send(self, data: bytes) -> None:
+        wire = self._wire
+        routes = wire._routes
+        if wire.gate.is_dead:
+            return
+        wire._record("send", Address(LAN, PORT_DEFAULT), "beacon query")
+        for listener in routes.listeners:
+            host = routes.bound.get(listener) or routes.address_of(listener.host)
+            # Another host's loopback address would lead to this host.
+            is_hidden = is_loopback(Address(host, 0)) and listener.host != wire._host
+            if wire._can_reach(host) and not is_hidden:
+                self._endpoint.send_packet(data, listener._replace(host=host))
+
+    async def receive(self) -> tuple[bytes, Address]:
+        while not self._unread:
+            self._unread += await self._endpoint.receive_packets()
+            self._endpoint.refusals_nowait()
+        return self._unread.popleft()
 
 
 def _literal(host: str) -> str:
