@@ -74,6 +74,38 @@ def refusing_place():
 # -- processes that have responded ------------------------------------------------------
 
 
+@pytest.mark.parametrize("is_isolated", [False, True])
+def test_a_known_member_at_another_address_is_dialled_only_once(is_isolated):
+    peers, place = knowing(a=ELSEWHERE), Place(SEED)
+    peers.table.is_isolated = is_isolated
+    searches = (search_of({FIRST: READY}, place=place, peers=peers, is_join=False) for _ in "123")
+    assert [dial_all(search) for search in searches] == [[FIRST], [], []]
+
+
+@pytest.mark.parametrize("mover", ["a", "me"])
+def test_a_member_at_another_address_is_dialled_again_after_a_move(mover):
+    peers = knowing(a=ELSEWHERE)
+    dial_all(search_of({FIRST: READY}, peers=peers))
+    peers.update(peers.table.put(mover, "10.0.0.9"))
+    assert dial_all(search_of({FIRST: READY}, peers=peers, is_join=False)) == [FIRST]
+
+
+def test_the_failed_dials_of_a_member_that_may_have_moved_become_rare():
+    peers, place = knowing(a=ELSEWHERE), Place(SEED)
+    peers.table.is_isolated = True
+    seconds = []
+    for second in range(30):
+        search = search_of({FIRST: READY}, place=place, peers=peers, is_join=False)
+        seconds += [second for _ in dial_all(search, TIMEOUT, START + second)]
+    assert seconds == [0, 1, 3, 7, 15, 23]
+
+
+@pytest.mark.parametrize(("host", "is_further"), [(SEED, False), (HERE, False), (ELSEWHERE, True)])
+def test_a_round_dials_no_member_at_its_own_address_or_behind_a_load_balancer(host, is_further):
+    search = search_of({FIRST: READY}, peers=knowing(a=host), is_join=False, is_further=is_further)
+    assert dial_all(search) == []
+
+
 @pytest.mark.parametrize(
     ("is_join", "now", "dialled"),
     [(False, START, []), (False, START + REDIAL_SECONDS, [FIRST]), (True, START, [FIRST])],

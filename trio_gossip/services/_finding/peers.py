@@ -2,12 +2,16 @@
 
 A *neighbour* is a member on this member's own host. Meeting one says nothing about the rest of the
 cluster, which a firewall may hide from both.
+
+A member has an *alias* if it responds at another address than the one that it advertises: a second
+interface, or a load balancer. A member that has moved looks the same, until it is asked.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, Protocol
 
+from trio_gossip._model.members import MemberState
 from trio_gossip.codec._beacon import Beacon, token_of
 
 if TYPE_CHECKING:
@@ -58,6 +62,9 @@ class Peers:
         self.is_local = is_local
         self.remote: set[str] = set()
         self._is_own_by_host: dict[str, bool] = {}
+        self._own_host = table.local.address.host
+        self._aliases: dict[str, tuple[str, set[str]]] = {}
+        """The advertised host and the aliases of each member that has any."""
         self._names_by_token: dict[bytes, str] = {}
         self._names_version = -1
         """The version of the table from which ``_names_by_token`` was made."""
@@ -78,12 +85,31 @@ class Peers:
 
     def update(self, member: Member) -> None:
         """Take note of a member that has changed."""
+        host = member.address.host
         if member.name == self.table.local.name:
             self._is_own_by_host.clear()  # the host's addresses may have changed
-        elif member.is_active and not self.is_own(member.address.host):
+            if host != self._own_host:
+                self._start_afresh(host)
+            return
+
+        if member.is_active and not self.is_own(host):
             self.remote.add(member.name)
         else:
             self.remote.discard(member.name)
+        advertised, _ = self._aliases.get(member.name, (host, None))
+        if not member.is_active or host != advertised:
+            self._aliases.pop(member.name, None)
+
+    def _start_afresh(self, own_host: str) -> None:
+        """Handle a move of this member. Others may have announced its old or new address first."""
+        self._own_host = own_host
+        self._aliases.clear()
+        for member in self._others():
+            self.update(member)
+
+    def _others(self) -> list[Member]:
+        name = self.table.local.name
+        return [member for member in self.table.members() if member.name != name]
 
     def name_of(self, beacon: Beacon) -> str | None:
         """Return the name of the active member that sent a beacon, if it is one."""
@@ -104,23 +130,43 @@ class Peers:
             return False
         return name in self.remote or self.is_own(place.host)
 
-    def is_member_at(self, place: Place, port: int | None, name: str | None = None) -> bool:
-        """Return whether another active member is at a place.
+    def _is_listed_at(self, member: Member, place: Place) -> bool:
+        host = member.address.host
+        # Neighbours may advertise another address than the one searched.
+        return host == place.host or (not place.is_seed and host == self.table.local.address.host)
 
-        Args:
-            place: The place, of which only the host counts.
-            port: The member's port, or None for any.
-            name: A member that counts whatever address it advertises.
-        """
-        me = self.table.local
-        hosts = [place.host]
-        if not place.is_seed:  # neighbours may advertise another address than the one searched
-            hosts.append(me.address.host)
-        for member in self.table.members():
-            if member.name == me.name:
-                continue
-            if member.name == name:
-                return True
-            if member.address.host in hosts and port in (None, member.address.port):
-                return True
-        return False
+    def _listed_at(self, place: Place, port: int | None) -> list[Member]:
+        listed = [member for member in self._others() if self._is_listed_at(member, place)]
+        return [member for member in listed if port in (None, member.address.port)]
+
+    def is_member_at(self, place: Place, port: int | None) -> bool:
+        """Return whether another active member advertises a place's host, with this port or any."""
+        return bool(self._listed_at(place, port))
+
+    def is_accounted_for(self, place: Place) -> bool:
+        """Return whether this member knows who is at a place, so that a search is needless."""
+        if self._is_alias(place, place.name):
+            return True
+        # A suspect may have given up its address, and another host may have taken it.
+        listed = self._listed_at(place, place.port)
+        return any(member.state is MemberState.ALIVE for member in listed)
+
+    def _is_alias(self, place: Place, name: str | None) -> bool:
+        return name in self._aliases and place.host in self._aliases[name][1]
+
+    def _find_elsewhere(self, place: Place, name: str) -> Member | None:
+        """Return the member with this name, unless it is listed at a place."""
+        named = (member for member in self._others() if member.name == name)
+        return next((member for member in named if not self._is_listed_at(member, place)), None)
+
+    def may_have_moved_to(self, place: Place, name: str) -> bool:
+        """Return whether it is news that a known member responds at a place."""
+        if not self.belongs_at(place, name) or self._is_alias(place, name):
+            return False
+        return self._find_elsewhere(place, name) is not None
+
+    def record_response(self, place: Place, name: str) -> None:
+        """Record that a member is at a place. That is an alias, unless it is listed there."""
+        if member := self._find_elsewhere(place, name):
+            _, aliases = self._aliases.setdefault(name, (member.address.host, set()))
+            aliases.add(place.host)
