@@ -71,6 +71,15 @@ async def test_a_join_outlasts_a_busy_seed_for_a_limited_time(world, monkeypatch
 
 
 @pytest.mark.long
+async def test_the_success_of_one_seed_does_not_hide_that_the_name_is_taken(world):
+    await world.cluster_of("abc")
+    clone = await world.start("a", host="10.0.0.99", incarnation=2000)
+    with pytest.raises(JoinError, match="the name a is taken") as caught:
+        await soon(clone.join, [seed_of("b"), seed_of("c")])
+    assert sorted(result.joined for result in caught.value.results) == [False, True]
+
+
+@pytest.mark.long
 async def test_a_seed_given_twice_has_two_results(world):
     await world.start("b")
     a = await world.start("a")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from trio_gossip._model.errors import JoinError, PeerUnreachableError
+from trio_gossip._model.errors import JoinError, NameTakenError, PeerUnreachableError
 from trio_gossip._model.events import JoinResult
 
 if TYPE_CHECKING:
@@ -17,11 +17,27 @@ itself holds all of them.
 
 
 def result_of_seed(text: str, results: Sequence[JoinResult]) -> JoinResult:
-    """Return the first success among the results of a seed's targets, or else the first failure."""
+    """Return a conflict of names among a seed's results, else a success, else the first failure."""
     if not results:  # its dials were cancelled
         late = PeerUnreachableError(f"{text}: did not respond in time; another seed was joined")
         return JoinResult(text, error=late)
-    return max(results, key=lambda result: result.joined)
+    return max(results, key=lambda result: (_is_name_taken(result), result.joined))
+
+
+def _is_name_taken(result: JoinResult) -> bool:
+    return isinstance(result.error, NameTakenError)
+
+
+def check_name_free(results: Sequence[JoinResult]) -> None:
+    """Raise JoinError if a seed has found this member's name taken, even if others were joined.
+
+    Concurrent dials do not all check the name, so their success does not show that it is free.
+    """
+    for result in results:
+        if isinstance(result.error, NameTakenError):
+            failure = JoinError(_describe_failure(result), [result.error])
+            failure.results = tuple(results)
+            raise failure
 
 
 def has_left(text: str) -> JoinResult:

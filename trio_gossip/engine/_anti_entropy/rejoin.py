@@ -35,8 +35,8 @@ if TYPE_CHECKING:
     from trio_gossip.engine.outputs import ExchangeId
 
 SEEDS_MAX: Final = 64
-"""Maximum number of remembered seed addresses. Beyond the limit, the oldest address is
-forgotten.
+"""Maximum number of seed addresses that joins add to the remembered list. Beyond the limit, the
+oldest address is forgotten.
 """
 
 LOST_MAX: Final = 4096
@@ -131,6 +131,7 @@ class Rejoin:
         """Each seed, with the name of the member that last responded there. That member may
         advertise a different address.
         """
+        self._seeds_max = SEEDS_MAX
         self._lost: LRUDict[Address, _Lost] = LRUDict()
         self._next_due: _Lost | None = None
         """The loss with the earliest attempt, or None if it has to be searched for. Without it,
@@ -157,7 +158,7 @@ class Rejoin:
 
         ``done`` is called with the number of members in the seed's table, or with the error.
         """
-        self._seeds.put(seed, None, SEEDS_MAX)
+        self._seeds.put(seed, None, self._seeds_max)
 
         def ended(members: int, error: Exception | None, _: str | None) -> None:
             # Starting the backoff again at each refusal would add to the load of a busy seed.
@@ -168,10 +169,10 @@ class Rejoin:
         return self._dial(seed, None, ended)
 
     def remember(self, seeds: Iterable[Address]) -> None:
-        """Replace the remembered seeds, keeping at most the last ``SEEDS_MAX``."""
-        before, self._seeds = self._seeds, LRUDict()
-        for seed in seeds:
-            self._seeds.put(seed, before.get(seed), SEEDS_MAX)
+        """Replace the remembered seeds. The list is kept whole."""
+        before = self._seeds
+        self._seeds = LRUDict((seed, before.get(seed)) for seed in seeds)
+        self._seeds_max = len(self._seeds) + SEEDS_MAX
         for seed in self._seeds:
             if seed not in before:
                 self.lost(seed)
@@ -273,7 +274,7 @@ class Rejoin:
         name = None if address in self._seeds else lost.name
         # A ping needs a name, and carries the claim that the member must refute to return. Without
         # that claim, a stream is the only way, even above ``DIALS_MAX``. Streams to seeds are still
-        # bounded, by ``SEEDS_MAX`` and because ``open`` keeps one for each address.
+        # bounded, because ``open`` keeps one for each address.
         # Testing for None changes no result: the table would have no claim under that name either.
         held = None if name is None else self._claim_builder.claim_to_refute(name)
         may_dial = len(self._dialling) < DIALS_MAX
