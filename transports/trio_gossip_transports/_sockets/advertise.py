@@ -32,6 +32,7 @@ _REMOTE_HOSTS = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}
 _MULTICAST_GROUPS = {socket.AF_INET: "239.255.255.250", socket.AF_INET6: "ff0e::1"}
 
 _SIOCGIFFLAGS = 0x8913
+_SIOCGIFADDR = 0x8915
 _IFF_RUNNING = 0x40
 
 _PEERS_CHECKED = 8
@@ -75,21 +76,32 @@ def has_address(family: socket.AddressFamily) -> bool:
 
 def linked_ipv4_hosts() -> list[str]:
     """Return this host's address on each of its IPv4 networks."""
-    hosts = list(_on_interfaces(socket.AF_INET, is_wanted=_has_link))
+    hosts = list(_on_interfaces(socket.AF_INET))
     if sys.platform == "win32":
         # Windows takes no ip_mreqn, but lists its addresses for an empty name.
         with suppress(OSError):
             hosts += [str(raw[0]) for *_, raw in socket.getaddrinfo("", 0, socket.AF_INET)]
-    return [host for host in dict.fromkeys(hosts) if _is_advertisable(host)]
+    unlinked = _without_link()
+    return [
+        host for host in dict.fromkeys(hosts) if _is_advertisable(host) and host not in unlinked
+    ]
 
 
-def _has_link(probe: socket.socket, interface: str) -> bool:
-    """Return whether an interface is running. On Linux, an unused Docker bridge is not."""
+def _without_link() -> set[str]:
+    """Return the addresses of Linux's interfaces without a carrier, such as an unused bridge."""
+    hosts: set[str] = set()
     if sys.platform == "linux":
-        request = struct.pack("16s24x", os.fsencode(interface))  # struct ifreq of netdevice(7)
-        (flags,) = struct.unpack_from("16xH", fcntl.ioctl(probe, _SIOCGIFFLAGS, request))
-        return bool(flags & _IFF_RUNNING)
-    return True
+        with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+            for _, name in socket.if_nameindex():
+                request = struct.pack("16s24x", os.fsencode(name))  # struct ifreq of netdevice(7)
+                with suppress(OSError):  # it has no address
+                    address = fcntl.ioctl(probe, _SIOCGIFADDR, request)[20:24]
+                    (flags,) = struct.unpack_from(
+                        "16xH", fcntl.ioctl(probe, _SIOCGIFFLAGS, request)
+                    )
+                    if not flags & _IFF_RUNNING:
+                        hosts.add(socket.inet_ntoa(address))
+    return hosts
 
 
 def is_local(host: str) -> bool:
@@ -137,10 +149,7 @@ def refresh_advertised(
     return current
 
 
-def _on_interfaces(
-    family: socket.AddressFamily,
-    is_wanted: Callable[[socket.socket, str], bool] = lambda _probe, _interface: True,
-) -> Iterator[str]:
+def _on_interfaces(family: socket.AddressFamily) -> Iterator[str]:
     """Yield the advertisable addresses of the interfaces, including those without a route.
 
     Each address is found as the source that the system would use for a multicast packet on that
@@ -150,7 +159,7 @@ def _on_interfaces(
         interfaces = socket.if_nameindex()
     except OSError:  # out of file descriptors
         return
-    for index, name in interfaces:
+    for index, _ in interfaces:
         with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
             if family is socket.AF_INET6:
                 probe.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_IF, index)
@@ -159,7 +168,7 @@ def _on_interfaces(
                 probe.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_IF, wanted)
             probe.connect((_MULTICAST_GROUPS[family], 9))
             host = address_of(probe.getsockname()).host
-            if _is_advertisable(host) and is_wanted(probe, name):
+            if _is_advertisable(host):
                 yield host
 
 

@@ -61,8 +61,8 @@ class Lan:
         """
         sweep = self._new_sweep()
         await self._ask(sweep, sweep.next_query, dial)
-        if not sweep.has_responders:
-            raise OSError("no member of this cluster responds on the local network")
+        if not sweep.has_found:
+            raise OSError("no other host of this cluster responds on the local network")
         return sweep.targets()
 
     async def look_up(self, previous: list[Address]) -> list[Address]:

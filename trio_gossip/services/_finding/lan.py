@@ -71,9 +71,9 @@ class Sweep:
         """The rest of the patience. It is not read from a clock, so that a stall uses none up."""
 
     @property
-    def has_responders(self) -> bool:
-        """Return whether another process of this cluster has responded."""
-        return bool(self._responders)
+    def has_found(self) -> bool:
+        """Return whether a responder has been dialled, or is worth a dial."""
+        return bool(self._dialled or self.targets())
 
     def next_query(self) -> float | None:
         """Return the seconds to listen after another query, or None if the sweep is over."""
