@@ -16,6 +16,7 @@ Connections
     * ``tcp_info.py``: what Linux knows about a connection.
 Addresses and joining
     * ``join.py``: resolving and dialling seeds.
+    * ``join_results.py``: the result of each seed, and the error of a failed join.
     * ``finding/``: the search for the cluster, with beacons.
     * ``lookups.py``: lookups of host names and SRV records.
     * ``seed_names.py``: looking the seeds' names up again.
