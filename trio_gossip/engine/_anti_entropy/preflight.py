@@ -22,7 +22,7 @@ from trio_gossip._model.errors import (
 )
 from trio_gossip._model.failures import DialFailure
 from trio_gossip._model.members import MemberState
-from trio_gossip._model.refusals import refusal_error, refusal_name
+from trio_gossip._model.refusals import NAME_TAKEN, refusal_error, refusal_name
 from trio_gossip.codec.messages import SyncEnd, SyncMembers, SyncOpen
 from trio_gossip.engine._anti_entropy.session_host import PUSH_PULL
 from trio_gossip.engine._anti_entropy.tables import TableSender
@@ -169,7 +169,7 @@ class JoinPreflight:
         def on_name_checked(held: Record, is_taken: bool) -> None:
             if is_taken:
                 self._refutation.met(held.address)
-                text = f"the name {held.name} is taken by the process at {held.address}"
+                text = f"the name {held.name}{NAME_TAKEN}{held.address}"
                 fail(NameTakenError(f"{address}: {text}"))
             else:
                 text = (
