@@ -9,7 +9,6 @@ import os
 import signal
 import sys
 from collections.abc import AsyncIterator
-from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
@@ -186,5 +185,7 @@ async def main(site: str, name: str, device: Device) -> None:
 
 
 if __name__ == "__main__":
-    with suppress(KeyboardInterrupt):
+    try:
         trio.run(main, sys.argv[1], sys.argv[2], Device(Path()))
+    except* KeyboardInterrupt:
+        pass
