@@ -100,6 +100,12 @@ SYSTEM = (
 
 SLOW_TIER = (
     Program(
+        "DHCP",
+        on_path("dnsmasq", "udhcpc", also_in="/usr/sbin"),
+        "the shop's test on a LAN",
+        "dnsmasq-base udhcpc",
+    ),
+    Program(
         "memberlist",
         has_memberlist,
         "the benchmarks' comparison",
