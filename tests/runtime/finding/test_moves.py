@@ -15,11 +15,6 @@ MOVES = ("one", "some", "all", "swap", "rotation")
 
 MEETING_SECONDS = 45.0
 
-PATIENCE = 8.0
-
-RUNNER_SECONDS = 10 * PATIENCE + 15.0
-"""Workers that have told each other of a silent address wait for it, for ten ``job_patience``."""
-
 
 def draw_leases(move, addresses, rng):
     """Return the new address of each host that moves."""
@@ -44,7 +39,7 @@ def has_met(site, addresses):
 
 async def settle(site, addresses, story):
     assert await until(lambda: has_met(site, addresses), MEETING_SECONDS), story
-    assert await until(lambda: len(site.runners) == 1, RUNNER_SECONDS), story
+    assert await until(lambda: len(site.runners) == 1, MEETING_SECONDS), story
 
 
 async def play(network, join, workers, steps, rng):
@@ -53,7 +48,7 @@ async def play(network, join, workers, steps, rng):
         addresses = {host: host for host in HOSTS[: len(workers)]}
         story = [workers]
         for host, number in zip(addresses, workers, strict=True):
-            site.launch(host, number, join=join, job_patience=PATIENCE)
+            site.launch(host, number, join=join)
         for worker in site.workers:
             await worker.opened.wait()
         await settle(site, addresses, story)
@@ -84,6 +79,8 @@ async def test_workers_meet_again_after_any_moves(gossip_network, join):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("workers", "move"), [((1, 1, 1), "all"), ((2, 2), "swap")])
+@pytest.mark.parametrize(
+    ("workers", "move"), [((1, 1, 1), "all"), ((2, 2), "swap"), ((2, 1, 2), "all")]
+)
 async def test_hosts_that_all_move_during_an_outage_meet_again(gossip_network, workers, move):
     await play(gossip_network, POOL, workers, [(move, 5)], random.Random(gossip_network.seed))

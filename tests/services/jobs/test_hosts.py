@@ -75,6 +75,10 @@ class Counter:
             self.members[name] = attrs.evolve(self.members[name], state=MemberState.SUSPECT)
         self.show()
 
+    def move(self, name, host):
+        self.members[name] = attrs.evolve(self.members[name], address=Address(host, 1))
+        self.show()
+
     def remove(self, *names, have_ended=False):
         for name in names:
             del self.members[name]
@@ -438,6 +442,44 @@ def test_a_told_wait_ends_when_one_of_its_hosts_responds():
     counter = told()
     counter.join("b")
     assert counter.side is Side.MAJORITY
+
+
+@pytest.mark.parametrize("mover", ["a", "e"], ids=["peer", "itself"])
+def test_nobody_waits_at_the_previous_address_of_a_member_that_responds(mover):
+    counter = Counter("e", "ad", age=0)
+    counter.suspect("a")
+    counter.move("e", "x")
+    counter.hear("d", report(100, mover))
+    counter.members["a"] = member("a")
+    counter.move("a", "y")
+    assert counter.side is Side.MAJORITY
+    counter.hear("d", report(100, mover))
+    assert counter.side is Side.MAJORITY
+    assert not counter.hosts._reported
+
+
+def test_a_member_that_is_silent_at_another_address_is_still_awaited():
+    counter = Counter("e", "ad", age=0)
+    counter.move("a", "x")
+    counter.suspect("a")
+    counter.hear("d", report(100, "a"))
+    assert counter.side is Side.TOLD
+
+
+def test_a_namesake_on_another_host_does_not_end_the_wait_for_the_others():
+    counter = told()
+    counter.members["a"] = member("a")
+    counter.move("a", "x")
+    assert counter.hosts.wait() == Wait(("a", "b"), ("a2", "b"), 100)
+
+
+@pytest.mark.parametrize("host", ["f", "x"], ids=["responds", "has moved"])
+def test_a_mistaken_report_does_not_end_the_wait_of_another(host):
+    counter = told()
+    counter.join("f", "g")
+    counter.move("f", host)
+    counter.hear("g", report(100, "f"))
+    assert counter.hosts.wait() == Wait(("a", "b"), ("a", "a2", "b"), 100)
 
 
 def test_a_told_wait_ends_for_good_when_its_members_are_forgotten():
