@@ -46,7 +46,7 @@ class OwnAddress:
         knows_other_host = bool(self._peers.remote)
         # Even a settled address is given up if peers have failed to reach this member there.
         keep = knows_other_host and self._is_settled and driver.engine.reached is not Reached.NO
-        if knows_other_host:
+        if knows_other_host and not self._awaits_seeds():
             self._is_settled = True
 
         name = driver.config.name
@@ -56,6 +56,14 @@ class OwnAddress:
         # The route to this host itself says nothing about what others reach, so it comes last.
         destinations.sort(key=lambda address: self._peers.is_own(address.host))
         driver.move(driver.transport.address_for(destinations, keep=keep))
+
+    def _awaits_seeds(self) -> bool:
+        """Return whether the first join may yet show a better guide than the members' addresses.
+
+        A new worker may hear of other hosts from a neighbour, before its seeds have resolved.
+        """
+        is_joining = self._driver.features.readiness.first_join.is_under_way
+        return is_joining and all(self._peers.is_own(each.host) for each in self._seed_targets())
 
     def warn_of_loopback(self, targets: Sequence[Address]) -> None:
         """Warn if this member advertises a loopback address while a seed's targets are remote.
