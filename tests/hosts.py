@@ -36,7 +36,10 @@ class Host:
 
     def raise_firewall(self, rules=FIREWALL):
         need("nftables")
-        run = subprocess.run([*self.prefix, "nft", rules], check=False, timeout=30)
+        run = subprocess.run(
+            [*self.prefix, "nft", rules], capture_output=True, timeout=30, check=False
+        )
+        assert b"syntax error" not in run.stderr, run.stderr.decode()
         if run.returncode:
             pytest.skip("the kernel of this machine has no nftables")
 
