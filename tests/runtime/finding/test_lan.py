@@ -1,10 +1,12 @@
 """The seed ``lan+broadcast`` in the kit."""
 
 import errno
+import logging
 
 import pytest
 import trio
 
+from tests.drivers import driver_of
 from trio_gossip import JoinError, LocalProtocolError, open_member
 from trio_gossip._model.locator import NoNetworkError
 from trio_gossip._model.seeds import LAN
@@ -16,7 +18,7 @@ pytestmark = pytest.mark.long
 
 @pytest.fixture
 async def start(gossip_network, nursery):
-    """Provide a function that starts devices together, and returns the first one's member."""
+    """Provide a function that starts devices, and returns the first one's member."""
 
     async def run(names, host, options, task_status):
         async def program(_name):
@@ -38,8 +40,14 @@ def count(member, counter):
     return member.statistics().engine.counters.get(counter, 0)
 
 
-async def test_devices_that_start_together_form_one_quiet_cluster(gossip_network, start):
-    await start(*"abcdef")
+def warnings_in(caplog):
+    return [record.message for record in caplog.records if record.levelno >= logging.WARNING]
+
+
+async def test_devices_that_start_together_form_one_quiet_cluster(gossip_network, start, caplog):
+    async with trio.open_nursery() as nursery:
+        for name in "abcdef":
+            nursery.start_soon(start, name)
     await gossip_network.run_for(20)
     members = [gossip_network.cluster_of(name) for name in "abcdef"]
     assert {names_of(member) for member in members} == {"abcdef"}
@@ -47,6 +55,56 @@ async def test_devices_that_start_together_form_one_quiet_cluster(gossip_network
     before = sum(count(member, "beacon_broadcast") for member in members)
     await gossip_network.run_for(60)
     assert sum(count(member, "beacon_broadcast") for member in members) - before < 15
+    assert warnings_in(caplog) == []
+
+
+async def test_the_first_device_does_not_warn_before_its_search_is_over(
+    gossip_network, start, nursery, caplog
+):
+    nursery.start_soon(start, "a")
+    await trio.sleep(7)
+    await start("b")
+    await gossip_network.run_for(10)
+    assert names_of(gossip_network.cluster_of("a")) == "ab"
+    assert warnings_in(caplog) == []
+
+
+async def test_a_silent_seed_beside_the_broadcast_is_still_reported(gossip_network, start, caplog):
+    gossip_network.add_host("a")
+    gossip_network.add_host("far")
+    gossip_network.partition(["a"], ["far"])
+    await start("a", join=[LAN, "far:7946"])
+    assert "(first seed: far:7946)" in caplog.text
+    assert "has responded at far:7946;" in caplog.text
+
+
+@pytest.mark.parametrize("is_older", [True, False])
+async def test_only_an_older_peer_that_hears_no_broadcasts_ends_the_search(
+    gossip_network, start, nursery, caplog, is_older
+):
+    if is_older:
+        await start("deaf", host="far", join=())
+        await trio.sleep(1)
+    nursery.start_soon(start, "a")
+    await trio.sleep(1)
+    if not is_older:  # it is established, but knows no more than the member that it joins
+        await start("deaf", host="far", join=())
+    member = gossip_network.cluster_of("a")
+    await gossip_network.cluster_of("deaf").join([member.local.address])
+    await gossip_network.run_for(3)
+    assert member.is_ready == is_older
+    await gossip_network.run_for(12)
+    assert member.is_ready
+    assert warnings_in(caplog) == []
+
+
+async def test_an_older_neighbour_does_not_end_the_search(gossip_network, start):
+    neighbour = await start("deaf", host="till", bind="0.0.0.0:7001", join=())
+    await trio.sleep(1)
+    member = await start("a", host="till", bind="0.0.0.0:7002", start_timeout=1)
+    await neighbour.join([member.local.address])
+    await gossip_network.run_for(3)
+    assert not member.is_ready
 
 
 async def test_a_newcomer_needs_one_query(start):
@@ -138,7 +196,10 @@ async def test_a_host_without_a_network_waits_and_says_so(
         await gossip_network.run_for(member.config.job_patience + 30)
         assert not member.is_ready
         assert isinstance(member._joiner._seeds[LAN].failure, NoNetworkError)
-    await gossip_network.run_for(12)
+        assert "on no IPv4 network" in driver_of(member).features.readiness.cause
+    await gossip_network.run_for(2)
+    assert driver_of(member).features.readiness.cause == "this member is joining its cluster"
+    await gossip_network.run_for(10)
     assert member.is_ready
     assert not isinstance(member._joiner._seeds[LAN].failure, NoNetworkError)
     assert "on no IPv4 network" in caplog.text

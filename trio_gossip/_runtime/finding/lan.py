@@ -13,6 +13,9 @@ import trio
 
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.seeds import LAN, LAN_PORT, lan_error
+from trio_gossip._runtime.exceptions import raise_unwrapped
+from trio_gossip._runtime.finding.finder import ASK_PEERS_SECONDS
+from trio_gossip._util.nursery import ProtectedNursery
 from trio_gossip.codec._beacon import parse_response_untrusted
 from trio_gossip.engine.outputs import Remark
 from trio_gossip.services._finding.lan import Sweep, has_turn
@@ -44,26 +47,49 @@ class Lan:
         if finder.beacons is None:
             raise LocalProtocolError(f"{LAN} needs a transport with UDP and TCP sockets")
         self._host = host
+        self._finder = finder
         self._beacons = finder.beacons
         self._peers = finder.peers
         self._rng = finder.finding.rng
         self._own_address = own_address
         self._is_listening = False
 
-    async def search(self, dial: Callable[[Address], None]) -> list[Address]:
+    async def search(
+        self, dial: Callable[[Address], None], on_asked: Callable[[], None], *, is_first: bool
+    ) -> list[Address]:
         """Ask on behalf of a join, which cancels this once one of its dials has succeeded.
 
         Call ``dial`` with established members as they respond, and in the end return the others.
+        Call ``on_asked`` after each broadcast. For the first join, a member that has joined this
+        one is as good as a responder, since it may hear no broadcasts.
 
         Raises:
             NoNetworkError: Nobody could be asked.
             OSError: Nobody has responded.
         """
         sweep = self._new_sweep()
-        await self._ask(sweep, sweep.next_query, dial)
-        if not sweep.has_found:
-            raise OSError("no other host of this cluster responds on the local network")
-        return sweep.targets()
+        try:
+            async with ProtectedNursery() as nursery:
+                if is_first:
+                    nursery.start_soon(self._dial_elder, dial)
+                await self._ask(sweep, sweep.next_query, dial, on_asked)
+                nursery.cancel_scope.cancel()
+        except BaseExceptionGroup as group:
+            raise_unwrapped(group)
+        if sweep.has_found:
+            return sweep.targets()
+        if is_first and (peer := self._peers.oldest_remote()):
+            return [peer.address]
+        raise OSError("no other host of this cluster responds on the local network")
+
+    async def _dial_elder(self, dial: Callable[[Address], None]) -> None:
+        """Dial an older member on another host, once one is known and is established."""
+        while True:
+            await trio.sleep(ASK_PEERS_SECONDS)
+            peer = self._peers.oldest_remote()
+            if peer is not None and await self._finder.is_established_elder(peer):
+                dial(peer.address)
+                return
 
     async def look_up(self, previous: list[Address]) -> list[Address]:
         """Ask once and return the responders, if any. Out of turn, return the ``previous`` ones.
@@ -75,14 +101,18 @@ class Lan:
             return previous
         sweep = self._new_sweep()
         pauses = iter([LISTEN_SECONDS])
-        await self._ask(sweep, lambda: next(pauses, None), lambda _: None)
+        await self._ask(sweep, lambda: next(pauses, None), lambda _: None, lambda: None)
         return sweep.targets()
 
     def _new_sweep(self) -> Sweep:
         return Sweep(self._peers, self._rng, self._host.config.stream_timeout)
 
     async def _ask(
-        self, sweep: Sweep, next_query: Callable[[], float | None], dial: Callable[[Address], None]
+        self,
+        sweep: Sweep,
+        next_query: Callable[[], float | None],
+        dial: Callable[[Address], None],
+        on_asked: Callable[[], None],
     ) -> None:
         await self._listen()  # first, so that of two members that start, one hears the other
         nonce = os.urandom(8)  # the same for each query, so that a late response counts
@@ -91,6 +121,7 @@ class Lan:
                 for query in self._beacons.seed_queries(nonce):
                     socket.send(query)
                 self._host.bump("beacon_broadcast")
+                on_asked()
                 with trio.move_on_after(seconds):
                     while True:
                         data, source = await socket.receive()

@@ -111,6 +111,11 @@ class Peers:
         name = self.table.local.name
         return [member for member in self.table.members() if member.name != name]
 
+    def oldest_remote(self) -> Member | None:
+        """Return the oldest active member on another host, if there is one."""
+        remote = [member for member in self.table.members() if member.name in self.remote]
+        return min(remote, key=lambda member: member.life, default=None)
+
     def name_of(self, beacon: Beacon) -> str | None:
         """Return the name of the active member that sent a beacon, if it is one."""
         if self._names_version != self.table.version:

@@ -21,7 +21,7 @@ import attrs
 from trio_gossip._model.seeds import member_ports, names_lan
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Collection, Iterable, Mapping, Sequence
 
     from trio_gossip._model.addresses import Address
     from trio_gossip.services._finding.peers import Peers
@@ -159,13 +159,13 @@ class Silence:
                 # A seed that was excused for an earlier end is reported again if it now hangs.
                 self._silent_since[seed, target] = None if has_ended else now
 
-    def silent(self, now: float) -> list[str]:
+    def silent(self, now: float, *, excused: Collection[str] = ()) -> list[str]:
         """Return the seeds to report, each with its silent hosts if it is a name."""
         if self._peers.remote:
             return []
         pairs: list[tuple[str, Address | None]] = []
         for (seed, target), since in self._silent_since.items():
-            if since is None or now < since + GRACE_SECONDS:
+            if seed in excused or since is None or now < since + GRACE_SECONDS:
                 continue
             if target is None or not self._is_here(target):
                 pairs.append((seed, target))
