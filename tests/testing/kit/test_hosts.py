@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from tests.drivers import driver_of
-from trio_gossip import open_member
+from trio_gossip import JoinError, open_member
 from trio_gossip._model.addresses import Address
 from trio_gossip.testing import AsyncioNetwork, GossipNetwork
 from trio_gossip_transports import Key, Keyring
@@ -265,3 +265,30 @@ def test_a_mistake_gives_a_clear_error(act, text):
     network.add_host("a")
     with pytest.raises(ValueError, match=text):
         act(network)
+
+
+@pytest.mark.long
+def test_an_unplugged_host_can_tell_until_its_last_fault_ends(network):
+    async def test():
+        network.set_name("db", "other")
+        async with workers(network, "web", "a") as (a,), workers(network, "other", "b"):
+            wire = network._processes["a"].wire
+            network.isolate("web")
+            assert wire.has_route(["other"])
+            network.heal()
+
+            with network.unplug("web"):
+                network.unplug("a")
+            assert not wire.has_route(["other"])
+            assert network._links.is_cut("other", "web")
+            with pytest.raises(OSError, match="no IPv4 network"), wire.open_broadcasts() as lan:
+                lan.send(b"query")
+            with pytest.raises(JoinError) as caught:
+                await a.join(["db"])
+            assert "Temporary failure" in str(caught.value.exceptions[0])
+
+            network.heal()
+            assert wire.has_route(["other"])
+            await a.join(["db"])
+
+    network.run(test)

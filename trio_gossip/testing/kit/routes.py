@@ -16,7 +16,7 @@ from trio_gossip_transports._memory.fabric import Fabric
 from trio_gossip_transports._memory.links import Path
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
 LOOPBACK: Final = "127.0.0.1"
 
@@ -153,12 +153,16 @@ class Outage:
 class Names:
     """The name server of a simulated network. A name without records resolves to itself.
 
+    Args:
+        has_link: Returns whether a host can reach the name server.
+
     Attributes:
         records: The addresses of each name, and the seconds that a lookup takes.
         outages: The current failures.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, has_link: Callable[[str], bool] = lambda _: True) -> None:
+        self._has_link = has_link
         self.records: dict[str, tuple[Sequence[str], float]] = {}
         self.outages: list[Outage] = []
 
@@ -171,7 +175,8 @@ class Names:
             for outage in self.outages
             if outage.name == address.host and outage.host in (None, host)
         ]
-        if any(failures):
+        is_out_of_reach = address.host in self.records and not self._has_link(host)
+        if is_out_of_reach or any(failures):
             raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
         if failures or not found:
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")

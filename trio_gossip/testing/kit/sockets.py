@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from trio_gossip._model.addresses import PORT_DEFAULT, Address
-from trio_gossip._model.locator import QUERY_PREFIX
+from trio_gossip._model.locator import QUERY_PREFIX, NoNetworkError
 from trio_gossip._model.seeds import LAN
 from trio_gossip._runtime.exposure import is_loopback
 from trio_gossip.testing.kit.routes import LOOPBACK
@@ -150,6 +150,14 @@ class HostWire(Wire):
         """Return whether an IP address belongs to this host, whatever the bind address."""
         return self._routes.is_own(self._host, host)
 
+    def has_route(self, hosts: Collection[str]) -> bool:
+        """Return whether this host can send to one of some other hosts."""
+        return bool(hosts) and self.has_lan()
+
+    def has_lan(self) -> bool:
+        """Return whether this host is plugged in."""
+        return self._network._links.has_link(self._host)
+
     def find_other_users(self, ports: Collection[int]) -> dict[int, str]:
         """Return nothing: a simulated host has one user."""
         return {}
@@ -263,6 +271,8 @@ class _MemoryBroadcastSocket:
         routes = wire._routes
         if wire.gate.is_dead:
             return
+        if not wire.has_lan():
+            raise NoNetworkError(errno.ENETDOWN, "this host is on no IPv4 network")
         wire._record("send", Address(LAN, PORT_DEFAULT), "beacon query")
         for listener in routes.listeners:
             host = routes.bound.get(listener) or routes.address_of(listener.host)
