@@ -319,16 +319,17 @@ async def test_a_full_peer_fails_the_call_at_once_and_not_after_the_cure(gossip_
         assert b.shared.get("third") == b"v"
 
 
-async def test_a_peer_that_rejects_the_writers_clock_fails_the_call_until_it_is_set(gossip_network):
-    state = Kind("state")
+@pytest.mark.parametrize("wrong", ["a", "b"])
+@pytest.mark.parametrize("ahead", [3600, -50 * 365 * 86400])
+async def test_a_wrong_clock_fails_no_call_for_per_member_keys(gossip_network, wrong, ahead):
     async with gossip_network.clusters("a", "b") as (a, b):
-        gossip_network.set_clock("a", 3600)
-        with trio.fail_after(1):
-            assert "a clock is wrong" in (await state.fail_to_write(a, "k"))["b"]
-        gossip_network.set_clock("a", 0)
-        await trio.sleep(5)
+        gossip_network.set_clock(wrong, ahead)
+        a.state.set("k", b"v")
         await a.confirm()
-        assert state.get(b, "k") == b"v"
+        assert b.state.get("k", "a") == b"v"
+        a.state.delete("k")
+        await a.confirm()
+        assert b.state.get("k", "a") is None
 
 
 async def test_a_peer_without_room_for_expiring_keys_fails_the_call_at_once(gossip_network):

@@ -191,12 +191,12 @@ def test_a_join_that_starts_a_transfer_does_not_count_a_refused_comparison():
     assert member.counters["state_exchange_busy"] == 0
 
 
-def test_only_the_first_peer_is_sent_the_time():
+def test_each_seed_is_sent_the_time_but_not_the_member_itself():
     member = ScriptedMember("b", "c")
-    for peer in "bc":
+    for peer in "abc":
         join(member, peer, DIFFERENT)
     sent = [(peer, parse_update_untrusted(payload)) for peer, payload in member.sent]
-    assert sent == [("b", WallTime(member.wall_ms))]
+    assert sent == [(peer, WallTime(member.wall_ms)) for peer in "bc"]
 
 
 def test_a_lone_member_queues_its_per_member_keys_for_its_first_peers():

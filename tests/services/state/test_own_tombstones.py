@@ -4,7 +4,8 @@ import attrs
 import pytest
 
 from tests.services.state.replicas import LATER, NOW, compare, deliver_updates, made, shown
-from trio_gossip.services._state.records import Outcome, Record, Scope
+from trio_gossip.services._state.own import DELETED_SHARES
+from trio_gossip.services._state.records import Outcome, Scope
 
 AHEAD = NOW + 17 * 3_600_000
 
@@ -94,9 +95,11 @@ def test_a_stale_value_stays_deleted_after_its_tombstone_was_dropped_and_adopted
     assert shown(owner) == shown(peer) == shown(away) == {}
 
 
-def test_an_owner_does_not_adopt_a_tombstone_that_its_peers_would_reject():
-    owner, peer = after_a_deletion()
-    forged = Record("a", owner.gen, 2, "other", AHEAD << 16, None)
-    for keys in (owner, peer):
-        keys.receive(forged, now_ms=NOW)
-    assert owner.digest == peer.digest
+def test_tombstones_from_the_future_stay_bounded_although_they_do_not_expire():
+    owner, peer = (made(name, Scope.STATE, owner_records=4) for name in "ab")
+    for number in range(100):
+        owner.set(f"k{number}", b"v", now_ms=AHEAD)
+        owner.delete(f"k{number}", now_ms=AHEAD)
+        assert deliver_updates(owner, peer) == [Outcome.STORED] * 2
+    assert 0 < len(peer.slots.held) <= 4 * DELETED_SHARES
+    assert shown(peer) == {}

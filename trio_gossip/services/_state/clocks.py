@@ -1,4 +1,4 @@
-"""Warnings about wall clocks that differ, which make members reject or override records."""
+"""Warnings about wall clocks that differ, which let an earlier write override a later one."""
 
 from __future__ import annotations
 
@@ -46,15 +46,6 @@ class ClockWarnings:
         self.sent_at: LRUDict[str, float] = LRUDict()
         self._stamps_logged: LRUDict[str, None] = LRUDict()
 
-    def writer_ahead(self, writer: str, ahead_ms: int) -> None:
-        """Log that a writer's clock is ahead, and notify the writer, which cannot detect that."""
-        if self.send_time(writer):
-            self._host.remark(
-                f"clock of {writer}",
-                f"the clock of {writer} is {_span(ahead_ms)} ahead of this host's: its per-member"
-                " keys are rejected until the clocks agree",
-            )
-
     def stamp_ahead(self, writer: str, ahead_ms: int) -> None:
         """Log a shared key with a timestamp from the future, once for each writer."""
         if writer in self._stamps_logged:
@@ -72,17 +63,16 @@ class ClockWarnings:
         where = "ahead of" if ahead_ms > 0 else "behind"
         self._host.remark(
             f"clock and {source}",
-            f"this host's clock is {_span(abs(ahead_ms))} {where} that of {source}: the member that"
-            " is behind rejects the other's per-member keys; synchronize the clocks",
+            f"this host's clock is {_span(abs(ahead_ms))} {where} that of {source};"
+            " synchronize the clocks",
         )
         self.send_time(source)
 
-    def send_time(self, member: str) -> bool:
-        """Send the local wall time to a member. Return False if it was sent too recently."""
+    def send_time(self, member: str) -> None:
+        """Send the local wall time to a member, unless it was sent recently."""
         host = self._host
         if host.now - self.sent_at.get(member, -math.inf) < CLOCK_QUIET:
-            return False
+            return
         self.sent_at.put(member, host.now, CLOCKS_MAX)
-        with suppress(LocalProtocolError):  # the member is gone, or is the local member
+        with suppress(LocalProtocolError):  # the member is gone
             host.send(member, encode_wall_time(WallTime(self._wall_ms())))
-        return True

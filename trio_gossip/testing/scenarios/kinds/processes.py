@@ -21,8 +21,8 @@ HIGH_INCARNATION: Final = 2**32 - 2
 """An incarnation that overflows 32 bits after two more refutations."""
 
 CLOCK_BEHIND_SECONDS: Final = 30.0
-"""Maximum seconds by which the clock of replicated state is set back. A member that is further
-behind would treat all of its peers' writes as clock errors (``StateLimits.clock_skew_ms``).
+"""Maximum seconds by which the clock of replicated state is set back. Members would warn of a
+clock that is further behind (``StateLimits.clock_skew_ms``).
 """
 
 PAUSE_MILD_SECONDS: Final = 1.5
