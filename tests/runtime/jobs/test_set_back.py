@@ -124,3 +124,17 @@ async def test_the_successor_of_a_slow_clock_reports_no_period_that_has_run(goss
         await gossip_network.run_for(20)
         assert runs[-1][0] == "a"
         assert missed(a) == 0
+
+
+async def test_a_host_without_the_date_runs_no_period_until_its_clock_is_set(gossip_network):
+    runs = []
+    async with gossip_network.clusters("a", "b") as members:
+        for member in members:
+            offer(member, runs)
+        await gossip_network.run_for(20)
+        runner, _ = runs[-1]
+        for ahead, is_runner in ((-gossip_network.time(), False), (0, True)):
+            gossip_network.set_clock(runner, ahead)
+            await gossip_network.run_for(20)
+            assert (runs[-1][0] == runner) is is_runner
+        assert (skipped(runs), sum(map(missed, members))) == (0, 0)

@@ -105,7 +105,8 @@ def next_step(
         return _step_for_new_schedule(record, spec, now, offered_at)
     if _should_undo_set_back(record, schedule, now):
         # Unless the last step was dated too early, the gap may be real time in which nothing ran.
-        was_clock_behind = seen_at is not None and seen_at - mark.at > 1e6 * SKEW_SECONDS
+        was_seen_later = seen_at is not None and seen_at - mark.at > 1e6 * SKEW_SECONDS
+        was_clock_behind = was_seen_later or record.has_lost_date
         return ScheduleStep(Action.START if was_clock_behind else Action.RESUME, record.resume)
     return _step_for_due_periods(record, spec, now, offered_at) or _step_for_last_period(record)
 
