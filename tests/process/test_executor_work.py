@@ -8,9 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextvars import Context, ContextVar
 
 import pytest
+import trio
 
 from trio_gossip._process import executor_work
-from trio_gossip._process.executor_work import find_executor_work
+from trio_gossip._process.executor_work import ExecutorSearch, find_executor_work
 
 OWNER = ContextVar("owner")
 PATIENCE = 30
@@ -33,7 +34,7 @@ def search(owner):
         task.cancel()
         await asyncio.wait([task])
         try:
-            return find_executor_work(OWNER, owner)
+            return find_executor_work(OWNER).get(owner, ())
         finally:
             released.set()
 
@@ -87,12 +88,27 @@ def test_without_a_gil_a_call_that_has_not_started_is_not_found(without_gil):
         pool.submit(lambda: began.set() or released.wait(PATIENCE))
         pool.submit(context.run, print)
         began.wait(PATIENCE)
-        found = find_executor_work(OWNER, 1)
+        found = find_executor_work(OWNER)
         released.set()
-    assert found == set()
+    assert found == {}
 
 
 def test_without_a_gil_the_heap_is_not_searched_if_no_worker_is_busy(without_gil, monkeypatch):
     monkeypatch.setattr(sys, "_current_frames", lambda: {threading.get_ident(): sys._getframe()})
     monkeypatch.setattr(gc, "get_referrers", lambda _: pytest.fail("the heap was searched"))
-    assert find_executor_work(OWNER, 1) == set()
+    assert find_executor_work(OWNER) == {}
+
+
+async def test_tasks_that_ask_together_share_a_search_and_a_later_one_gets_its_own(monkeypatch):
+    searches = iter([{1: {"first"}, 2: {"second"}, 3: {"outdated"}}, {3: {"third"}}])
+    monkeypatch.setattr(executor_work, "find_executor_work", lambda _: next(searches))
+    search, found = ExecutorSearch(OWNER), {}
+
+    async def find(owner):
+        found[owner] = await search.find(owner)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(find, 1)
+        nursery.start_soon(find, 2)
+    await find(3)
+    assert found == {1: {"first"}, 2: {"second"}, 3: {"third"}}

@@ -1,7 +1,7 @@
 """The search for calls of ``asyncio.to_thread`` whose tasks have stopped waiting for them.
 
-A job that has timed out waits for these calls, so that its member does not run it again beside
-them. The public ways fail:
+A job that has timed out or has to stop waits for these calls, so that its next run does not work
+beside them. The public ways fail:
 
 * Awaiting the task: it ends once it is cancelled, although the call goes on. ``to_thread`` does not
   expose the executor's future.
@@ -37,6 +37,8 @@ from traceback import walk_stack
 from types import BuiltinMethodType, FunctionType
 from typing import TYPE_CHECKING, Any, Final
 
+import trio
+
 from trio_gossip._process.gil import has_gil
 
 if TYPE_CHECKING:
@@ -46,29 +48,48 @@ if TYPE_CHECKING:
     from types import FrameType
 
 _READS_MAX: Final = 5
-"""Maximum number of times that the threads' stacks are read after a job's timeout. The job does not
-wait for a thread of ``asyncio.to_thread`` whose stack was incomplete each time.
+"""Maximum number of times that the threads' stacks are read in one search. A job does not wait for
+a thread of ``asyncio.to_thread`` whose stack was incomplete each time.
 """
 
 _WRAPPERS_MAX: Final = 4
 """Maximum number of wrappers that monitoring libraries may put around a call of
-``asyncio.to_thread``. With more, a job that has timed out does not wait for the call's thread.
+``asyncio.to_thread``. With more, a job does not wait for the call's thread.
 """
 
 _SUSPENDABLE: Final = inspect.CO_GENERATOR | inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
 
 
-def find_executor_work(variable: ContextVar[Any], value: object) -> set[Future[Any]]:
-    """Return the futures of the running calls in whose context ``variable`` is ``value``."""
-    found: set[Future[Any]] = set()
+class ExecutorSearch:
+    """The search by one context variable. Tasks that ask together share one pass over the threads.
+
+    A member that leaves stops all of its jobs at once, and a pass for each would stall it.
+    """
+
+    def __init__(self, variable: ContextVar[Any]) -> None:
+        self._variable = variable
+        self._found: dict[object, set[Future[Any]]] = {}
+
+    async def find(self, value: object) -> set[Future[Any]]:
+        """Return the futures of the running calls in whose context the variable has a value."""
+        outdated = self._found
+        await trio.lowlevel.cancel_shielded_checkpoint()
+        if self._found is outdated:
+            self._found = find_executor_work(self._variable)
+        return self._found.pop(value, set())
+
+
+def find_executor_work(variable: ContextVar[Any]) -> dict[object, set[Future[Any]]]:
+    """Return the futures of the running calls, by the value of a variable in their context."""
+    found: dict[object, set[Future[Any]]] = {}
     items = map(_work_item, _frames_of_all_threads()) if has_gil() else _running_work_items()
     for item in items:
         future: Future[Any] | None = getattr(item, "future", None)
         if future is None:
             continue
-        contexts = _contexts(_submitted_function(item), _WRAPPERS_MAX)
-        if any(context.get(variable) is value for context in contexts):
-            found.add(future)
+        for context in _contexts(_submitted_function(item), _WRAPPERS_MAX):
+            if (value := context.get(variable)) is not None:
+                found.setdefault(value, set()).add(future)
     return found
 
 

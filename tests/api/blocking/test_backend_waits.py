@@ -110,13 +110,14 @@ def test_a_callback_on_a_wakeup_does_not_displace_the_task_that_awaits_it():
     asyncio.run(main())
 
 
-@pytest.mark.parametrize("has_timed_out", [False, True])
-def test_only_a_run_that_has_timed_out_waits_for_the_threads_of_its_task(has_timed_out):
+@pytest.mark.parametrize("is_stopping", [False, True])
+def test_only_a_run_that_was_told_to_stop_waits_for_the_threads_of_its_task(is_stopping):
     threads = AsyncMock()
 
     async def in_member(function):
         run = run_of_job(is_singleton=False)
-        run.has_timed_out = has_timed_out
+        if is_stopping:
+            run.stopping.set()
         with as_current(run):
             await function()
 
@@ -125,7 +126,7 @@ def test_only_a_run_that_has_timed_out_waits_for_the_threads_of_its_task(has_tim
         await asyncio.to_thread(trio.run, in_member, function)
 
     asyncio.run(main())
-    assert threads.wait_for_abandoned.called is has_timed_out
+    assert threads.wait_for_abandoned.called is is_stopping
 
 
 # -- a blocking view in its member's own loop ---------------------------------------------
