@@ -7,7 +7,7 @@ import pytest
 from trio_gossip._process import gil
 from trio_gossip._runtime import drain
 from trio_gossip.engine._detector import probe_round, suspicion, tracker
-from trio_gossip.services._finding import arrival, first_join
+from trio_gossip.services._finding import arrival, first_join, network_wait
 from trio_gossip.services._jobs import hosts, job
 from trio_gossip.services._rpc import admission
 
@@ -19,6 +19,7 @@ MACHINES = {
     gil: [*gil.GilState],
     hosts: [*hosts.Side],
     job: [*job.JobPhase],
+    network_wait: [*network_wait.NetworkStage],
     probe_round: [*probe_round.RoundStep, *probe_round.RoundOutcome],
     tracker: [*suspicion.SuspicionStage],
 }

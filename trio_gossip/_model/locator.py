@@ -96,6 +96,14 @@ class Locator(Protocol):
         """Return whether an IP address belongs to this host, whatever the bind address."""
         ...
 
+    def has_route(self, hosts: Collection[str]) -> bool:
+        """Return whether this host has a route and a link to one of some other hosts."""
+        ...
+
+    def has_lan(self) -> bool:
+        """Return whether this member is on an IPv4 network that reaches beyond its host."""
+        ...
+
     def find_other_users(self, ports: Collection[int]) -> dict[int, str]:
         """Return the other users whose processes have these ports of this host, where known."""
         ...

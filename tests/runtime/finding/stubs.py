@@ -37,6 +37,12 @@ class StubLocator:
     def get_labels(self):
         return b"", b""
 
+    def has_route(self, hosts):
+        return True
+
+    def has_lan(self):
+        return True
+
     def find_other_users(self, ports):
         return dict.fromkeys(ports, "alice")
 

@@ -5,7 +5,6 @@ The routing table is queried by connecting UDP sockets, which sends no packets.
 
 from __future__ import annotations
 
-import os
 import socket
 import struct
 import sys
@@ -15,9 +14,7 @@ from typing import TYPE_CHECKING
 from trio_gossip._model.addresses import Address
 from trio_gossip._util.logs import get_logger
 from trio_gossip_transports._sockets.addresses import address_of, parse_literal
-
-if sys.platform == "linux":
-    import fcntl
+from trio_gossip_transports._sockets.links import Link, read_links
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Sequence
@@ -30,10 +27,6 @@ _REMOTE_HOSTS = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}
 # Multicast groups beyond link scope (RFC 5771, RFC 4291), for which the system must choose a
 # routable source address.
 _MULTICAST_GROUPS = {socket.AF_INET: "239.255.255.250", socket.AF_INET6: "ff0e::1"}
-
-_SIOCGIFFLAGS = 0x8913
-_SIOCGIFADDR = 0x8915
-_IFF_RUNNING = 0x40
 
 _PEERS_CHECKED = 8
 """Maximum number of peers whose routes are checked. One is enough, unless it is on this host."""
@@ -76,32 +69,36 @@ def has_address(family: socket.AddressFamily) -> bool:
 
 def linked_ipv4_hosts() -> list[str]:
     """Return this host's address on each of its IPv4 networks."""
+    links = read_links()
+    return [host for host in _ipv4_hosts() if links.get(host) is not Link.NOTHING]
+
+
+def has_lan(bound: Address) -> bool:
+    """Return whether a broadcast from a bind address can leave this host."""
+    links = read_links()
+    hosts = _ipv4_hosts() if bound.is_wildcard else [bound.host]
+    return any(links.get(host, Link.LAN) is Link.LAN for host in hosts)
+
+
+def has_route(hosts: Collection[str]) -> bool:
+    """Return whether a route leads to one of some other hosts, and its interface has a link."""
+    links = read_links()
+    for host in hosts:
+        if not _is_advertisable(host):  # a link-local address needs no route
+            return True
+        source = _source_towards(host, _family_of(host))
+        if source is not None and links.get(source) is not Link.NOTHING:
+            return True
+    return False
+
+
+def _ipv4_hosts() -> list[str]:
     hosts = list(_on_interfaces(socket.AF_INET))
     if sys.platform == "win32":
         # Windows takes no ip_mreqn, but lists its addresses for an empty name.
         with suppress(OSError):
             hosts += [str(raw[0]) for *_, raw in socket.getaddrinfo("", 0, socket.AF_INET)]
-    unlinked = _without_link()
-    return [
-        host for host in dict.fromkeys(hosts) if _is_advertisable(host) and host not in unlinked
-    ]
-
-
-def _without_link() -> set[str]:
-    """Return the addresses of Linux's interfaces without a carrier, such as an unused bridge."""
-    hosts: set[str] = set()
-    if sys.platform == "linux":
-        with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-            for _, name in socket.if_nameindex():
-                request = struct.pack("16s24x", os.fsencode(name))  # struct ifreq of netdevice(7)
-                with suppress(OSError):  # it has no address
-                    address = fcntl.ioctl(probe, _SIOCGIFADDR, request)[20:24]
-                    (flags,) = struct.unpack_from(
-                        "16xH", fcntl.ioctl(probe, _SIOCGIFFLAGS, request)
-                    )
-                    if not flags & _IFF_RUNNING:
-                        hosts.add(socket.inet_ntoa(address))
-    return hosts
+    return [host for host in dict.fromkeys(hosts) if _is_advertisable(host)]
 
 
 def is_local(host: str) -> bool:

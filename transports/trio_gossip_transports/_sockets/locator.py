@@ -19,7 +19,7 @@ from trio_gossip._process.fork import close_in_children, loading
 from trio_gossip._util.blocking_work import lookup_threads
 from trio_gossip._util.run_mark import find_test_run
 from trio_gossip_transports._sockets.accept import Accepter
-from trio_gossip_transports._sockets.advertise import is_local
+from trio_gossip_transports._sockets.advertise import has_lan, has_route, is_local
 from trio_gossip_transports._sockets.bind import is_taken, listen_beside
 from trio_gossip_transports._sockets.broadcast import UdpBroadcasts, serve_broadcasts
 from trio_gossip_transports._sockets.dial import dial
@@ -82,6 +82,14 @@ class SocketLocator:
     def is_local(self, host: str) -> bool:
         """Return whether an IP address belongs to this host, whatever the bind address."""
         return is_local(host)
+
+    def has_route(self, hosts: Collection[str]) -> bool:
+        """Return whether this host has a route and a link to one of some other hosts."""
+        return has_route(hosts)
+
+    def has_lan(self) -> bool:
+        """Return whether this member is on an IPv4 network that reaches beyond its host."""
+        return has_lan(self._transport.local_address)
 
     def find_other_users(self, ports: Collection[int]) -> dict[int, str]:
         """Return the ids of the other users whose processes have these UDP ports, on Linux."""

@@ -58,8 +58,8 @@ class JobStatus:
         schedule: A periodic job's schedule in words, or None if it is unknown.
         zone: The name of the schedule's time zone, or None.
         is_idle: Whether the job is periodic, and no run is in progress.
-        wait_reason: If the job waits for silent hosts, a text that names them and says how to end
-            the wait, otherwise None.
+        wait_reason: If the job waits for silent hosts or for the network, a text that says so and
+            how the wait ends, otherwise None.
         wait_until: The time at which that wait ends at the latest, or None.
     """
 

@@ -29,6 +29,13 @@ MEMBERS_NAMED_MAX: Final = 32
 
 def describe_wait(wait: Wait, now: float) -> str:
     """Return which hosts are silent, when the jobs resume, and how to end the wait."""
+    if not wait.hosts:
+        return (
+            "other hosts may be running the jobs, and this member could ask none of its seeds at"
+            " its start: it had no route, link or answer from DNS. Jobs start here when it has"
+            " met another host or has had a network for job_patience, or in"
+            f" {max(0.0, wait.until - now):.0f} s"
+        )
     ending = _describe_end(wait, now, further='"trio-gossip jobs"')
     return f"silent hosts may be running the jobs: {_list_hosts(wait)}. Jobs resume here {ending}"
 
@@ -127,7 +134,11 @@ class WaitReport:
         self._announced = None
         if wait is None or self._host.engine.is_leaving:
             return
-        if now >= wait.until:
+        if not wait.hosts and now >= wait.until:
+            logger.warning("jobs start although no other host was found; they can have two runners")
+        elif not wait.hosts:
+            logger.warning("jobs no longer wait for the network")
+        elif now >= wait.until:
             logger.warning(
                 "jobs resume although the hosts are still silent; if members run there, a job can"
                 " have two runners"
