@@ -104,6 +104,10 @@ class FaultAccess:
         """Cut all links between two groups of hosts."""
         return self._network.partition(hosts, others)
 
+    def unplug(self, host: str) -> Fault:
+        """Take a host's link away."""
+        return self._network.unplug(host)
+
     def cut(self, source: str, target: str) -> Fault:
         """Cut one direction of a link."""
         return self._network.cut(source, target)

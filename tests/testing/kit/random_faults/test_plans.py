@@ -32,6 +32,12 @@ def test_a_block_of_one_lasting_kind_waits_for_the_recovery_after_each_fault():
     assert {plan.relation for plan in plans(0, ["partition"])} == {Relation.AFTER}
 
 
+def test_no_fault_overlaps_with_a_blackout():
+    for seed in range(4):
+        for first, second in pairwise(plans(seed, ["crash", "blackout"], at_once=2)):
+            assert second.relation is Relation.AFTER or "blackout" not in (first.kind, second.kind)
+
+
 def test_only_a_block_with_room_for_two_victims_plans_them():
     for at_once in (1, 2):
         drawn = [plan for seed in range(2) for plan in plans(seed, ["crash"], at_once=at_once)]

@@ -18,7 +18,7 @@ from tests.testing.kit.random_faults.programs import (
 from tests.testing.kit.random_faults.scripted import plan, script
 from trio_gossip import open_member
 from trio_gossip.testing import AsyncioNetwork, GossipNetwork
-from trio_gossip.testing.kit.random_faults.kinds import KINDS
+from trio_gossip.testing.kit.random_faults.kinds import KINDS, LONGEST
 
 pytestmark = pytest.mark.long
 
@@ -56,11 +56,12 @@ def test_no_more_are_hit_than_allowed_and_all_recover(new_network, form, gossip_
     # CI has two seeds, which would always begin with the same two kinds.
     network = new_network(gossip_seed * 7 + len(form))
     at_once = 1 + gossip_seed % 3
+    kinds = [kind for kind in KINDS if kind != "blackout"]
 
     async def play():
         async with AsyncExitStack() as stack:
             await start(network, form, stack)
-            async with network.random_faults(*KINDS, at_once=at_once):
+            async with network.random_faults(*kinds, at_once=at_once):
                 for step in range(100):
                     await network.run_for(0.2)
                     serving = network.serving
@@ -72,6 +73,26 @@ def test_no_more_are_hit_than_allowed_and_all_recover(new_network, form, gossip_
             await network.wait_agreed(within=0.001)
             assert not network._links._active
             assert not any(network._clocks.values())
+
+    network.run(play)
+
+
+@pytest.mark.parametrize(
+    ("new_network", "form"),
+    [(GossipNetwork, "clusters"), (AsyncioNetwork, "programs"), (AsyncioNetwork, "hosts")],
+)
+def test_all_recover_from_the_longest_blackout(new_network, form, monkeypatch):
+    script(monkeypatch, plan("blackout", seconds=LONGEST))
+    network = new_network()
+
+    async def play():
+        async with AsyncExitStack() as stack:
+            await start(network, form, stack)
+            before = [network.cluster_of(name) for name in NAMES]
+            async with network.random_faults("blackout"):
+                await network.run_for(LONGEST + 5)
+            assert not any(network.cluster_of(name) in before for name in NAMES)
+            await network.wait_agreed(within=0.001)
 
     network.run(play)
 

@@ -261,6 +261,8 @@ class RandomFaults:
     def _add_victims(self, plan: Plan, first: str, rng: random.Random) -> list[str]:
         """Return the victims of a fault: as many members or whole hosts as its plan has."""
         outages = self._outages
+        if plan.kind == "blackout":
+            return self._targets(plan)
         victims = [first]
         units = {outages.unit_of(first)}
         others = [name for name in outages.members if name != first]
@@ -289,7 +291,7 @@ class RandomFaults:
         if network.drawn.is_selected(plan.number):
             action = disturb(network, plan, victims, undo)
             undo.enter_context(self._recording(plan, action, moment))
-            if plan.kind in STOPS:
+            if plan.kind in (*STOPS, "blackout"):
                 stops = {name: network.prepare_stop(name) for name in victims}
         nursery.start_soon(self._see_through, plan, outage, stops, undo)
 
@@ -309,16 +311,23 @@ class RandomFaults:
         self, plan: Plan, outage: Outage, stops: dict[str, Stop], undo: ExitStack
     ) -> None:
         """Let a fault last, end it, and wait for the recovery."""
-        with undo:
-            async with trio.open_nursery() as nursery:
-                for stop in stops.values():
-                    nursery.start_soon(stop.crash if plan.kind == "crash" else stop.terminate)
-            with trio.move_on_after(plan.seconds):
-                await self._finishing.wait()
 
-        async with trio.open_nursery() as nursery:
+        def restart() -> None:
             for stop in stops.values():
-                nursery.start_soon(stop.restart)
+                restarts.start_soon(stop.restart)
+
+        is_terminate = plan.kind == "terminate"
+        async with trio.open_nursery() as restarts:
+            with undo:
+                async with trio.open_nursery() as nursery:
+                    for stop in stops.values():
+                        nursery.start_soon(stop.terminate if is_terminate else stop.crash)
+                if plan.kind == "blackout":  # the hosts are back before their switch
+                    restart()
+                with trio.move_on_after(plan.seconds):
+                    await self._finishing.wait()
+            if plan.kind != "blackout":
+                restart()
         outage.ended.set()
         self._network.drawn.in_force -= 1
         for name in stops:

@@ -20,9 +20,15 @@ def disturb(network: Network, plan: Plan, victims: list[str], undo: ExitStack) -
 
     A stop takes time, so the caller carries it out.
     """
+    hosts = list(dict.fromkeys(map(network.host_of, victims)))
     if plan.kind in OF_HOSTS:
-        hosts = list(dict.fromkeys(map(network.host_of, victims)))
         return _disturb_hosts(network, plan, hosts, undo)
+    if plan.kind == "blackout":
+        for host in hosts:
+            undo.enter_context(network.unplug(host))
+        for name in victims:
+            undo.enter_context(network.hold_traffic(name))  # also from the neighbours on its host
+        return f"blackout: {', '.join(victims)} restart without a network"
 
     # A crash ends a pause, whose own line in the report has only its planned duration.
     is_frozen = any(network.phase(name) is Phase.FROZEN for name in victims)

@@ -92,6 +92,10 @@ class Network(Protocol):
         """Cut all links between two groups of hosts."""
         ...
 
+    def unplug(self, host: str) -> AbstractContextManager[object]:
+        """Take a host's link away."""
+        ...
+
     def cut(self, source: str, target: str) -> AbstractContextManager[object]:
         """Cut one direction of a link."""
         ...

@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
 FaultKind: TypeAlias = Literal[
-    "crash", "terminate", "pause", "hang", "partition", "cut", "slow", "lossy", "clock"
+    "crash", "terminate", "pause", "hang", "partition", "cut", "slow", "lossy", "clock", "blackout"
 ]
 
 KINDS: Final[tuple[FaultKind, ...]] = get_args(FaultKind)

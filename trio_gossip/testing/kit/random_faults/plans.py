@@ -83,6 +83,8 @@ _TURNS: Final[Mapping[FaultKind, tuple[_Style, ...]]] = {
     "slow": (_SHORT, _LONG_PAIRS, _BRIEF, _SHORT),
     "lossy": (_LONG, _LONG_PILES),
     "clock": (_LONG, _LONG_PILES),
+    # It hits every member, so no other fault overlaps with it.
+    "blackout": (_LONG,),
 }
 """The styles in which each kind is the main kind of a block, in one round of seeds."""
 
@@ -129,6 +131,7 @@ def draw_plans(
     block = math.ceil(numbers_used / NUMBERS_PER_BLOCK)
     kinds = list(limits)
     main_kind, style = _take_turn(seed + block, kinds)
+    overlapping: list[FaultKind] = [kind for kind in kinds if kind != "blackout"]
     last_kind = main_kind
     may_overlap = False
     for number in count(block * NUMBERS_PER_BLOCK + 1):
@@ -136,7 +139,7 @@ def draw_plans(
         relation = Relation.AFTER
         kind = main_kind
         if may_overlap and rng.random() < style.overlapping:
-            relation, kind = _draw_overlap(rng, last_kind, kinds, at_once, style)
+            relation, kind = _draw_overlap(rng, last_kind, overlapping, at_once, style)
         may_overlap = relation is Relation.AFTER or not style.is_paired
         # A stop on top of another fault is brief, so that the process starts during that fault.
         is_stop_on_top = relation is Relation.ON_TOP and kind in STOPS
