@@ -3,7 +3,7 @@
 import pytest
 
 from tests.services.jobs.model.builds import Build
-from tests.services.jobs.model.history import WORKERS, WORKS, History
+from tests.services.jobs.model.history import PERIOD, WORKERS, WORKS, History
 from tests.services.jobs.model.program import WAIT_SECONDS
 from trio_gossip.services._jobs.hosts import Hosts
 from trio_gossip.services._jobs.reminders import Reminders
@@ -101,6 +101,37 @@ def test_the_model_notices_a_smaller_side_that_does_not_stop(monkeypatch):
     monkeypatch.setattr(Hosts, "stops", lambda self, job: False)
     history, _ = with_a_runner_cut_off(0, 30)
     assert "two runners" in history.ledger.faults
+
+
+def after_a_power_cut(seed):
+    """Return the faults of a power cut. With stores, up to two workers have lost the date."""
+    history = History(seed, Build())
+    world, ledger = history.world, history.ledger
+    world.run_for(25)
+    undated = history.shuffled(WORKERS)[: 0 if world.disks is None else seed // 2 % 3]
+    history.power_cut(undated)
+    world.run_for(40)
+    ledger.check_at_rest(history.works)
+    for work in [work for work in history.works if work.period_us]:
+        assert ledger.runs[work][-1].process.name not in undated
+    end = world.now
+    world.run_for(120 if ledger.waiting else 25)
+    ledger.check_returned()
+    if world.disks is not None and not undated:
+        for work in [work for work in history.works if work.period_us]:
+            ledger.check_periods(work, PERIOD, end)
+    return dict(ledger.faults)
+
+
+@pytest.mark.history(12)
+def test_hosts_that_boot_before_their_network_run_each_job_once(gossip_seed):
+    assert after_a_power_cut(gossip_seed) == {}
+
+
+@pytest.mark.slow
+def test_the_model_notices_members_that_do_not_wait_for_their_network(monkeypatch):
+    monkeypatch.setattr(Hosts, "wait_for_network", lambda self, until: None)
+    assert "two runners" in after_a_power_cut(0)
 
 
 def with_a_newcomer(seed, delay, build):

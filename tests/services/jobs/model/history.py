@@ -17,7 +17,7 @@ from tests.services.jobs.model.builds import Build
 from tests.services.jobs.model.calls import CallingProgram
 from tests.services.jobs.model.ledger import FAULTS, Ledger, Work
 from tests.services.jobs.model.program import PATIENCE, WAIT_SECONDS
-from tests.services.jobs.model.world import Process, World
+from tests.services.jobs.model.world import EPOCH, Process, World
 from trio_gossip.services._jobs.wire import job_name
 
 PERIOD = 10
@@ -106,9 +106,12 @@ class History:
             build = self.previous
         process = Process(world, name, build, (("role", "voter"),) if name in VOTERS else ())
         program = CallingProgram(process, self.ledger)
-        program.board.expect(world.now + 5)
-        if others:
-            process.join(self.rng.choice([e for e in others if e.name not in world.walled]))
+        if name in world.unplugged:
+            program.start_without_network()
+        else:
+            program.board.expect(world.now + 5)
+            if others:
+                process.join(self.rng.choice([e for e in others if e.name not in world.walled]))
         program.members_changed()
         if name in WORKERS:
             for work in self.works:
@@ -197,6 +200,28 @@ class History:
             self.start(name)
             self.rest(0, 0.5)
         return None
+
+    def power_cut(self, undated=()):
+        """Kill all hosts, and boot them long before their network, some of them in 1970.
+
+        The ledger is told of no split, so nothing excuses a second runner.
+        """
+        world = self.world
+        world.unplugged = set(world.processes)
+        for name in self.shuffled():
+            self.kill(name)
+        self.rest(0, 40)
+        for name in self.shuffled():
+            if name in undated:
+                world.ahead[name] = -EPOCH - world.now
+            self.start(name)
+            self.rest(0, 5)
+        self.add_once()
+        self.rest(PATIENCE + 5, 4 * PATIENCE)
+        for name in self.shuffled():  # the ports of a switch come up one by one
+            world.unplugged.remove(name)
+            world.changed()
+            self.rest(0, 6)
 
     def crash(self):
         self.kill(name := self.some_runner())

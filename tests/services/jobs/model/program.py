@@ -4,6 +4,7 @@ import math
 from functools import partial
 
 from tests.services.jobs.model.ledger import Run
+from trio_gossip.services._finding.network_wait import NetworkStage, NetworkWait
 
 LEASE, RETRY = 4.0, 0.2
 SLOW_SECONDS, PATIENCE = 3.0, 30.0
@@ -52,6 +53,23 @@ class Program:
     def member_failed(self, member, *, has_ended):
         """Take the news that a member has failed although its host responds."""
         self.board.note_response(member, self.process.now, has_ended=has_ended)
+
+    def start_without_network(self):
+        """Wait as a member does that could ask none of its seeds."""
+        world, process = self.world, self.process
+        until = world.now + WAIT_SECONDS
+        wait = NetworkWait(world.now, patience=PATIENCE, sweep=0, gathering=5, until=until)
+
+        def look():
+            is_offline = process.name in world.unplugged
+            wait.observe(world.now, is_offline=is_offline, knows_other_host=len(process.view) > 1)
+            self.board.hosts.wait_for_network(wait.until if wait.holds_jobs else -math.inf)
+            self.wake()
+            if wait.stage is not NetworkStage.OVER:
+                world.after(1, process, look)
+
+        self.board.expect(world.now + PATIENCE)
+        look()
 
     def wake(self):
         self.service.call(None, 0)

@@ -25,6 +25,7 @@ class World:
     Attributes:
         cuts: The pairs of source and target between which nothing passes.
         walled: The hosts that can only accept connections.
+        unplugged: The hosts that can tell that they have no link.
         ahead: The error of each host's wall clock, in seconds.
         disks: The store of each host, or None if the members have no store.
     """
@@ -34,6 +35,7 @@ class World:
         self.now = 0.0
         self.processes = {}
         self.cuts, self.walled, self.loss = set(), set(), 0.0
+        self.unplugged = set()
         self.ahead = defaultdict(float)
         self.disks, self.messages = None, 0
         self.lives = itertools.count(1)
@@ -58,6 +60,8 @@ class World:
         return self.rng.uniform(0.0002, 0.003)
 
     def passes(self, source, target):
+        if source in self.unplugged or target in self.unplugged:
+            return False
         return source not in self.walled and (source, target) not in self.cuts
 
     def connects(self, source, target):
