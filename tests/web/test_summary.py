@@ -192,6 +192,11 @@ async def test_missing_keys_are_not_shown_as_no_keys(browser):
         for card in ("#summary", "#shared"):
             await page.shows("unknown, because this member has not had the cluster's keys", card)
         assert await page.each("#shared, #keys", "hidden") == [False, True]
+        await page.shows("The jobs are unknown", "#jobs")
+        assert await page.each("#jobs, #jobs-missing", "hidden") == [False, False]
+        a.shared.set("flag", b"on")
+        await page.shows("flag", "#keys")
+        await page.shows("only those that it has so far", "#shared")
 
 
 @pytest.mark.long

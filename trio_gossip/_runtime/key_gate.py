@@ -2,9 +2,6 @@
 
 ``services/_finding/arrival.py`` has the states. Only the reads of programs and operators pass this
 gate. Writes, ``changes()`` and the member's own features use the replicas directly.
-
-An agent refuses no read. It goes through the states all the same, so that it waits for DNS as a
-program does, and its neighbours do not take its empty copy for the cluster's.
 """
 
 from __future__ import annotations
@@ -47,7 +44,6 @@ class KeyGate:
         self._readiness = readiness
         self._opened = opened
         self._store_trouble = store_trouble
-        self._refuses_reads = True
         self.arrival = Arrival()
         readiness.listeners.append(self._observe)
 
@@ -56,9 +52,8 @@ class KeyGate:
         """Return whether the member has had no keys, and waits for them from a peer or a store."""
         return not self.arrival.is_readable and self._readiness.is_fetching
 
-    def expect(self, *, refuses_reads: bool = True) -> None:
+    def expect(self) -> None:
         """Count the keys as missing until they arrive. Call this before the member runs."""
-        self._refuses_reads = refuses_reads
         if self._host.config.wire == "native":  # the other protocols carry no such keys
             self.arrival.expect()
 
@@ -109,7 +104,7 @@ class KeyGate:
 
     def check(self) -> None:
         """Raise PeerUnreachableError if reads are refused. Any thread may call this."""
-        if self.arrival.is_readable or not self._refuses_reads:
+        if self.arrival.is_readable:
             return
         # Another thread can see the member ready a moment before the listener has run.
         has_just_arrived = (
@@ -117,6 +112,7 @@ class KeyGate:
         )
         if has_just_arrived:
             return
+        # "shared get" recognizes the refusal by the words before the colon, so they must stay.
         text = f"this member has not had the cluster's keys yet: {self._describe_obstacle()}"
         raise PeerUnreachableError(text, may_have_begun=False)
 

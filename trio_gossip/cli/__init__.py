@@ -24,7 +24,8 @@ def main() -> NoReturn:
 
     Raises:
         SystemExit: Always. The code is 0 for success, 1 for a failed operation, 2 for bad input,
-            and 130 for Ctrl-C while the command is not handling signals itself.
+            3 if ``shared get`` cannot tell whether its key is set, and 130 for Ctrl-C while the
+            command is not handling signals itself.
     """
     try:
         fork_if_pid_1()

@@ -37,6 +37,8 @@ def agent(**options):
     @asynccontextmanager
     async def open_agent():
         given = TEST_MACHINE.get().adjust({"bind": "0.0.0.0:7946", "join": ["seeds"]} | options)
+        if "snapshot" in options:  # the kit drops it, because it is a real file
+            given["snapshot"] = options["snapshot"]
         changes = {setting: given.pop(setting) for setting in ("seed", "incarnation")}
         settings = _agent_settings(given | {"plain": True, "control": False, "changes": changes})
         async with trio.open_nursery() as nursery:
@@ -80,10 +82,10 @@ async def test_a_worker_beside_an_agent_without_keys_reads_only_once_dns_is_back
             async with network.programs(worker(), "new", host=NEW) as (new,):
                 await network.run_for(90)
                 assert len(new.members()) == 2
-                with pytest.raises(PeerUnreachableError, match="DNS gives no answer"):
-                    new.shared.get("revoked")
+                for each in (member, new):
+                    with pytest.raises(PeerUnreachableError, match="DNS gives no answer"):
+                        each.shared.get("revoked")
                 assert not member.is_ready
-                assert member.shared.get("revoked") is None  # it always reads its own copy
 
                 outage.end()
                 await network.run_for(10)
@@ -105,6 +107,36 @@ async def test_an_agent_with_saved_keys_serves_them_without_dns(network):
             assert new.shared.get("revoked") == b"yes"
 
 
+@pytest.mark.parametrize("join", [[], [OLD]], ids=str)
+async def test_the_first_agent_of_a_quorum_reads_once_it_has_the_quorum(network, join):
+    quorum = [OLD, NEW]
+    async with network.programs(agent(join=join, quorum=quorum), "agent", host=NEW) as (member,):
+        await network.run_for(15)
+        member.shared.set("flag", b"on")
+        with pytest.raises(PeerUnreachableError, match="no quorum"):
+            member.shared.get("flag")
+        async with network.programs(worker(join=[NEW], quorum=quorum), "old", host=OLD):
+            await network.run_for(10)
+            assert member.shared.get("flag") == b"on"
+
+
+@pytest.mark.parametrize("join", [[], ["10.1.0.2:7000"]], ids=str)
+async def test_an_agent_reads_only_once_it_has_searched_its_snapshot(network, join, tmp_path):
+    snapshot = tmp_path / "members"
+    async with network.programs(worker(), "old", host=OLD) as (old,):
+        old.shared.set("revoked", b"yes")
+        snapshot.write_text(f"{old.local.address} old\n")
+        pause = network.pause("old")
+        program = agent(join=join, snapshot=str(snapshot))
+        async with network.programs(program, "agent", host=NEW) as (member,):
+            await network.run_for(3)
+            with pytest.raises(PeerUnreachableError, match="not had the cluster's keys"):
+                member.shared.get("revoked")
+            pause.end()
+            await network.run_for(3)
+            assert member.shared.get("revoked") == b"yes"
+
+
 async def test_a_neighbour_with_the_keys_makes_up_for_dns(network):
     async with network.programs(worker(bind="0.0.0.0:7947"), "first", host=NEW) as (first,):
         first.shared.set("revoked", b"yes")
@@ -121,6 +153,6 @@ async def test_a_first_agent_becomes_ready_alone_and_lets_a_worker_read(network,
     dns_outage(network)
     async with network.programs(agent(join=join), "agent", host=NEW) as (member,):
         await network.run_for(40)
-        assert member.is_ready
+        assert (member.is_ready, member.shared.get("revoked")) == (True, None)
         async with network.programs(worker(join=join), "new", host=NEW) as (new,):
             assert new.shared.get("revoked") is None

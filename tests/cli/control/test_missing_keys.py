@@ -27,11 +27,26 @@ def member(socket_folder, monkeypatch, caplog):
         yield a
 
 
-@pytest.mark.parametrize("words", ["shared get flag", "shared list", "expiring map"])
-def test_a_command_that_reads_the_keys_fails_with_the_cause(member, words):
+@pytest.mark.parametrize(
+    ("words", "code"),
+    [("shared get flag", 3), ("shared list", 1), ("shared watch", 1), ("expiring map", 1)],
+)
+def test_a_command_that_reads_the_keys_fails_with_the_cause(member, words, code):
     done = run_to_end(*words.split())
-    assert (done.returncode, done.stdout) == (1, "")
+    assert (done.returncode, done.stdout) == (code, "")
     assert f"{REFUSAL}: this member has no quorum" in done.stderr
+
+
+def test_another_failure_of_get_does_not_pass_for_missing_keys(socket_folder):
+    control = str(socket_folder / "a.sock")
+    with start_member("a", bind="127.0.0.1:0", control=control, wire="memberlist", plain=True):
+        result = run("shared", "get", "flag", "--control", control)
+    assert (result.exit_code, "wire" in result.stderr) == (1, True)
+
+
+def test_delete_does_not_say_that_an_unknown_key_was_not_set(member):
+    assert run("shared", "delete", "unknown").exit_code == 0
+    assert run("state", "delete", "unknown").exit_code == 1
 
 
 def test_the_other_commands_work(member):

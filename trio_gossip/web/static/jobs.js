@@ -7,14 +7,20 @@ const JOB_PROBLEMS = ["two runners", "overdue", "failing"];
 async function refreshJobs() {
   const { jobs: known, orphans = [] } = await fetchJson("jobs"); // the previous release tells no orphans
   const jobs = [...known.filter(({ problem }) => problem), ...orphans, ...known.filter(({ problem }) => !problem)].map(asShown);
-  find("jobs").hidden = !jobs.length;
   const counts = [...Object.keys(JOB_TONES), ...JOB_PROBLEMS]
     .map((word) => [jobs.filter((job) => job.state === word || job.problem === word).length, word])
     .filter(([count]) => count).map((pair) => pair.join(" "));
   setText("job-counts", counts.join(", "));
   view.jobs = jobs;
+  showJobsCard();
   listJobs();
   report("jobs", jobs);
+}
+
+function showJobsCard() {
+  find("jobs").hidden = !view.jobs.length && !view.keysMissing;
+  find("jobs-missing").hidden = !view.keysMissing;
+  find("job-rows").closest("table").hidden = !view.jobs.length;
 }
 
 /** Render the jobs that match their search box. A tag finds those that members with it offer or run. */

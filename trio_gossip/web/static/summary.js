@@ -34,6 +34,7 @@ async function refreshStatus() {
   if (isCutOff() !== wasCutOff) show();
   view.keysMissing = status.keys_missing ?? "";
   showKeysMissing();
+  showJobsCard();
   report("status", status);
   // No event tells that a member was forgotten.
   const gone = [...members.values()].filter((member) => !isActive(member));
@@ -43,7 +44,7 @@ async function refreshStatus() {
 /** Show the card for shared state with the reason why it lacks keys, or hide it if it is just empty. */
 function showKeysMissing() {
   const wasShown = !find("keys-missing").hidden;
-  setText("keys-missing", `The keys are unknown, because ${view.keysMissing}.`);
+  setText("keys-missing", `The keys are unknown, because ${view.keysMissing}. Any keys below are only those that it has so far.`);
   find("keys-missing").hidden = !view.keysMissing;
   if (wasShown || view.keysMissing) showSharedKeys();
 }
