@@ -286,3 +286,54 @@ async def test_the_kit_starts_the_programs_of_a_quorum_so_that_each_can_read(gos
 
     async with gossip_network.programs(main, *hosts):
         assert counts == dict.fromkeys(hosts, 0)
+
+
+@asynccontextmanager
+async def launched(network, name, host, **options):
+    """Run a program, and yield its member while it is still starting."""
+
+    async def run():
+        async with network.programs(program(**options), name, host=host):
+            await trio.sleep_forever()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(run)
+        await trio.sleep(0.01)
+        yield network.cluster_of(name)
+        nursery.cancel_scope.cancel()
+
+
+async def test_newcomers_and_their_script_wait_together_for_a_slow_seed(network):
+    seeds = [OLD, NEW, THIRD]
+    async with old_member(network):
+        network.pause("old").end_after(7)
+        async with (
+            launched(network, "a", NEW, join=seeds) as a,
+            launched(network, "b", THIRD, join=seeds) as b,
+            launched(network, "script", NEW, join=[]) as script,
+        ):
+            await trio.sleep(6)
+            for member in (a, b, script):
+                assert_refuses(member)
+            for member in (a, b, script):
+                with trio.fail_after(10):
+                    await member.wait_ready()
+                assert_has_keys(member)
+
+
+@pytest.mark.parametrize("fault", ["pause", "cut", "crash"])
+async def test_a_first_catch_up_waits_for_its_only_peer_unless_that_has_ended(network, fault):
+    async with old_member(network) as old:
+        network.slow(0.05)
+        async with launched(network, "new", NEW, join=[f"{OLD}:7946"]) as new:
+            await new.wait_member(old.local.name)
+            if fault == "crash":
+                await network.crash("old")
+            else:
+                (network.pause("old") if fault == "pause" else network.isolate(NEW)).end_after(20)
+                await trio.sleep(19)
+                assert_refuses(new)
+            with trio.fail_after(10):
+                await new.wait_ready()
+            if fault != "crash":
+                assert_has_keys(new)

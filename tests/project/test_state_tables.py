@@ -10,6 +10,7 @@ from trio_gossip.engine._detector import probe_round, suspicion, tracker
 from trio_gossip.services._finding import arrival, first_join, network_wait
 from trio_gossip.services._jobs import hosts, job
 from trio_gossip.services._rpc import admission
+from trio_gossip.services._state import newcomer
 
 MACHINES = {
     admission: [*admission.AdmissionState],
@@ -20,6 +21,7 @@ MACHINES = {
     hosts: [*hosts.Side],
     job: [*job.JobPhase],
     network_wait: [*network_wait.NetworkStage],
+    newcomer: [*newcomer.Acquaintance],
     probe_round: [*probe_round.RoundStep, *probe_round.RoundOutcome],
     tracker: [*suspicion.SuspicionStage],
 }

@@ -63,6 +63,7 @@ from trio_gossip.services._hints.service import Hints
 from trio_gossip.services._keys.service import Keys
 from trio_gossip.services._quorum.survey import Survey
 from trio_gossip.services._state.catch_up import Neighbours
+from trio_gossip.services._state.holders import FirstKeys
 from trio_gossip.services._state.service import State
 from trio_gossip.services._state.stored import NO_FILE, SharedFile
 
@@ -113,7 +114,14 @@ class Features:
         self.store = None if store is None else store.keeper
 
         self.state_changes = StateChangesRegistry()
-        self.state = self._create_state(wall, NO_FILE if store is None else store.shared)
+        first_keys = FirstKeys(
+            are_missing=lambda: not self.key_gate.arrival.is_readable,
+            members=lambda: host.engine.members(),  # noqa: PLW0108 - no engine yet
+            evidence=self.history.evidence,
+        )
+        self.state = self._create_state(
+            wall, NO_FILE if store is None else store.shared, first_keys
+        )
         self.posted = PostedMessages(host, self.draining, self.state, wall.read)
         self._state_hold = StateHold(host, self.state, self.readiness)
         self.name_hold = NameHold(host, self.readiness, self.missed_writes)
@@ -151,6 +159,7 @@ class Features:
             self.state_changes,
             alone=alone,
             progressed=self._writes_progressed,
+            first_keys=first_keys,
             stored=None if store is None else store.expiring,
         )
         self.rpc_client = self._create_rpc_client(serf_queries)
@@ -208,10 +217,11 @@ class Features:
 
         return MemberStore(self._host, self.readiness, self.key_gate, path)
 
-    def _create_state(self, wall: WallClock, file: SharedFile) -> State:
+    def _create_state(self, wall: WallClock, file: SharedFile, first_keys: FirstKeys) -> State:
         """Create the state service. Jobs and expiring keys need it, and are created later."""
         config = self._host.config
         neighbours = Neighbours(
+            first_keys=first_keys,
             has_job_history=lambda: self.jobs.board.records.has_history(),  # noqa: PLW0108 - no jobs yet
             holds_lease=lambda: bool(config.quorum) and self.readiness.has_lease(),
             is_passing_on=lambda: self.store is not None and self.expiring.mesh.is_passing_on(),

@@ -7,7 +7,8 @@ import attrs
 import pytest
 
 from tests.services.state.scripted import OWN_LIFE, ScriptedHost
-from trio_gossip._model.failures import RefusalReason
+from trio_gossip._model.addresses import Address
+from trio_gossip._model.failures import Evidence, RefusalReason
 from trio_gossip._model.refusals import refusal_error
 from trio_gossip.services._state.catch_up import (
     INTRODUCTION_SECONDS,
@@ -16,6 +17,7 @@ from trio_gossip.services._state.catch_up import (
     Lack,
     Neighbours,
 )
+from trio_gossip.services._state.holders import FIRST_KEYS_SECONDS, FirstKeys
 from trio_gossip.services._state.records import Scope
 from trio_gossip.services._state.status import CatchUpPhase, PeerStatus, encode_status
 from trio_gossip.services._state.wait import (
@@ -66,13 +68,29 @@ class Member(ScriptedHost):
         self.has_history = False
         self.holds_lease = False
         self.is_passing_on = False
+        self.lacks_keys = False
+        self.evidence = Evidence.SILENT
+        first_keys = FirstKeys(
+            are_missing=lambda: self.lacks_keys,
+            members=self.members_on_own_hosts,
+            evidence=lambda _: self.evidence,
+        )
         neighbours = Neighbours(
-            holds_lease=lambda: self.holds_lease, is_passing_on=lambda: self.is_passing_on
+            first_keys=first_keys,
+            holds_lease=lambda: self.holds_lease,
+            is_passing_on=lambda: self.is_passing_on,
         )
         self.catch_up = CatchUp(
             self, self.planes, self, lambda: None, neighbours=neighbours, is_stored=lambda: False
         )
         self.catch_up.on_started(self.now)
+
+    def members_on_own_hosts(self):
+        return [attrs.evolve(each, address=Address(each.name, 1)) for each in self.members()]
+
+    @property
+    def phase(self):
+        return self.catch_up.status().phase
 
     def is_blank(self):
         return not self.has_history
@@ -634,6 +652,127 @@ def test_after_the_time_limit_a_transfer_may_finish_but_no_other_peer_is_asked()
     member.run(PATIENCE_SECONDS)
     assert member.is_behind
     assert not member.asked
+
+
+# -- members that have had no keys -----------------------------------------------------------------
+
+
+def starting(**lives):
+    """Return a member without keys, whose first join has reached some newcomers."""
+    member = Member()
+    member.lacks_keys = True
+    member.catch_up.on_readiness_changed(is_joining=True, is_leaving=False)
+    for name, life in lives.items():
+        member.meet(name, life=life)
+        member.catch_up.on_seed_responded(name, NEWCOMER)
+    return member
+
+
+def interrupted(*others, status=OLD_STATE):
+    """Return a member without keys, whose transfer from "holder" has failed."""
+    member = Member("holder", *others)
+    member.lacks_keys = True
+    member.catch_up.on_self_active()
+    member.catch_up.on_seed_responded("holder", status)
+    member.end_transfer("holder", has_succeeded=False)
+    return member
+
+
+@pytest.mark.parametrize(
+    ("status", "phase"), [(NEWCOMER, CatchUpPhase.JOINING), (SAME, CatchUpPhase.SETTLED)]
+)
+def test_a_member_that_has_met_only_newcomers_stays_one_while_it_dials(status, phase):
+    member = starting(a=OWN_LIFE + 1)
+    with member.catch_up.introduction.dialling():
+        member.catch_up.on_seed_responded("a", status)
+        assert member.phase is phase
+    assert member.phase is CatchUpPhase.SETTLED
+
+
+@pytest.mark.parametrize(
+    ("lives", "phase"),
+    [
+        ({"a": OWN_LIFE - 1}, CatchUpPhase.JOINING),
+        ({"a": OWN_LIFE - 1, "b": OWN_LIFE + 1}, CatchUpPhase.JOINING),
+        ({"a": OWN_LIFE}, CatchUpPhase.SETTLED),
+        ({"a": OWN_LIFE + 1}, CatchUpPhase.SETTLED),
+    ],
+)
+def test_only_the_wait_for_an_older_newcomer_makes_peers_wait(lives, phase):
+    assert starting(**lives).phase is phase
+
+
+def test_a_member_without_keys_waits_for_as_long_as_its_peer_is_a_newcomer():
+    member = starting(a=OWN_LIFE - 1)
+    member.catch_up.on_peer_visited("a", NEWCOMER)
+    member.run(FIRST_KEYS_SECONDS + 10, a=NEWCOMER)
+    assert member.is_behind
+    member.run(2, a=EMPTY)
+    assert not member.is_behind
+    assert not member.remarks
+
+
+def test_a_member_without_keys_waits_as_long_as_a_peer_that_awaits_a_holder():
+    member = starting(a=OWN_LIFE - 1)
+    member.run(FIRST_KEYS_SECONDS - 2, a=FETCHING)
+    assert member.is_behind
+    member.run(3, a=FETCHING)
+    assert not member.is_behind
+
+
+@pytest.mark.parametrize(
+    ("evidence", "others", "is_awaited"),
+    [
+        pytest.param(None, "a", True, id="active"),
+        pytest.param(Evidence.STALLED, "a", True, id="paused"),
+        pytest.param(Evidence.SILENT, "", True, id="cut off"),
+        pytest.param(Evidence.SILENT, "a", False, id="vanished from a new cluster"),
+        pytest.param(Evidence.REFUSED, "", False, id="crashed"),
+    ],
+)
+def test_a_holder_of_the_first_keys_is_awaited_while_it_may_return(evidence, others, is_awaited):
+    member = interrupted(*others)
+    if evidence is not None:
+        member.evidence = evidence
+        member.lose("holder")
+    member.run(2 * PATIENCE_SECONDS, a=EMPTY)
+    assert member.is_behind is is_awaited
+    assert (member.phase is CatchUpPhase.FETCHING) is is_awaited
+    assert list(member.remarks) == ["first keys" if is_awaited else "state wait"]
+
+
+def test_the_wait_for_a_holder_has_a_limit():
+    member = interrupted()
+    member.lose("holder")
+    member.run(FIRST_KEYS_SECONDS - 2)
+    assert member.is_behind
+    member.run(3)
+    assert not member.is_behind
+    assert member.counters["state_wait_timeout"] == 1
+
+
+@pytest.mark.parametrize("status", [EMPTY, NEWCOMER])
+def test_a_peer_without_keys_does_not_make_up_for_a_holder_of_new_ones(status):
+    member = interrupted(status=DIFFERENT)
+    member.evidence = Evidence.STALLED
+    member.lose("holder")
+    member.meet("a")
+    member.catch_up.on_peer_visited("a", status)
+    assert member.is_behind
+
+
+def test_a_holder_that_returns_without_keys_is_no_longer_awaited():
+    member = interrupted()
+    member.run(2 * PATIENCE_SECONDS, holder=EMPTY)
+    assert not member.is_behind
+
+
+@pytest.mark.parametrize("status", [NEWS_OF_OLD_STATE, attrs.evolve(OLD_STATE, age=1.0)])
+def test_a_holder_is_fetched_from_although_its_age_stood_still_in_a_pause(status):
+    member = interrupted()
+    member.run(POLL, holder=status)
+    member.end_transfer("holder")
+    assert not member.is_behind
 
 
 # -- members that have gone -------------------------------------------------------------

@@ -38,7 +38,7 @@ class CatchUpPhase(IntEnum):
     SETTLED = 1
     """It knows of no state that it lacks."""
     JOINING = 2
-    """It is a newcomer whose first join has reached nobody yet."""
+    """It is a newcomer, which still looks for its cluster; see ``newcomer.py``."""
     FETCHING = 3
     """It is transferring state, or waits for a store to be read."""
     BEHIND = 4

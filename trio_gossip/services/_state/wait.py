@@ -29,7 +29,9 @@ transfer is never cut off while it receives responses.
 """
 
 WAIT_SECONDS_MAX: Final = 60.0
-"""Maximum seconds for which a peer that is itself joining or fetching counts as progress."""
+"""Maximum seconds for which a peer that is itself joining or fetching counts as progress, for a
+member that has a copy to continue with.
+"""
 
 STALL_SECONDS: Final = 1.0
 """Seconds without a response from one peer after which another is asked for the state as well."""
@@ -61,6 +63,8 @@ class Wait:
         has_asked: Whether any peer has been asked for its status.
         asked: The peers whose status is outstanding, each with the time of the request.
         transfers: The peers whose records are being fetched.
+        holders: The peers that have shown shared keys and have yet to deliver them, if the member
+            has had none. They stay listed when they fail.
     """
 
     def __init__(self, host: Host, planes: Sequence[StatePlane]) -> None:
@@ -75,6 +79,7 @@ class Wait:
         self.has_asked = False
         self.asked: dict[str, float] = {}
         self.transfers: set[str] = set()
+        self.holders: set[str] = set()
         self._failures = 0
         """The number of transfers that have broken off after some responses."""
         self._responses = 0
@@ -94,9 +99,12 @@ class Wait:
         if self._failures <= FAILURES_MAX:
             self.give_up_at = self._host.now + PATIENCE_SECONDS
 
-    def expect_records(self) -> None:
-        """Count records on their way as progress, but not for ever, as a peer may never finish."""
-        until = min(self._host.now + PATIENCE_SECONDS, self.began + WAIT_SECONDS_MAX)
+    def expect_records(self, limit: float | None = None) -> None:
+        """Count records on their way as progress, but not for ever, as a peer may never finish.
+
+        ``limit`` takes the place of ``WAIT_SECONDS_MAX``.
+        """
+        until = min(self._host.now + PATIENCE_SECONDS, self.began + (limit or WAIT_SECONDS_MAX))
         self.give_up_at = max(self.give_up_at, until)
 
     def notice_progress(self) -> None:
