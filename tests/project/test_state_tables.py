@@ -10,7 +10,7 @@ from trio_gossip.engine._detector import probe_round, suspicion, tracker
 from trio_gossip.services._finding import arrival, first_join, network_wait
 from trio_gossip.services._jobs import hosts, job
 from trio_gossip.services._rpc import admission
-from trio_gossip.services._state import newcomer
+from trio_gossip.services._state import newcomer, unread
 
 MACHINES = {
     admission: [*admission.AdmissionState],
@@ -24,6 +24,7 @@ MACHINES = {
     newcomer: [*newcomer.Acquaintance],
     probe_round: [*probe_round.RoundStep, *probe_round.RoundOutcome],
     tracker: [*suspicion.SuspicionStage],
+    unread: [*unread.Awaited],
 }
 """The states of each module that has both a table and an enum of them."""
 

@@ -11,8 +11,8 @@ from trio_gossip._runtime.readiness import Hold
 from trio_gossip._runtime.state.hold import StateHold
 from trio_gossip.codec._services import STATE_SERVICE
 from trio_gossip.codec.messages import ServiceNews
-from trio_gossip.services._state.catch_up import YOUNG_SECONDS
 from trio_gossip.services._state.status import CatchUpPhase, PeerStatus
+from trio_gossip.services._state.unread import YOUNG_SECONDS
 from trio_gossip.services._state.wire import encode_status_message
 
 

@@ -62,8 +62,8 @@ from trio_gossip.engine.outputs import (
 from trio_gossip.services._hints.service import Hints
 from trio_gossip.services._keys.service import Keys
 from trio_gossip.services._quorum.survey import Survey
-from trio_gossip.services._state.catch_up import Neighbours
 from trio_gossip.services._state.holders import FirstKeys
+from trio_gossip.services._state.neighbours import Neighbours
 from trio_gossip.services._state.service import State
 from trio_gossip.services._state.stored import NO_FILE, SharedFile
 

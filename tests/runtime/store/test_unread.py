@@ -18,7 +18,7 @@ LONG = LIMIT + 15
 
 @pytest.fixture(autouse=True)
 def _short_limits(monkeypatch):
-    monkeypatch.setattr("trio_gossip.services._state.catch_up.YOUNG_SECONDS", LIMIT)
+    monkeypatch.setattr("trio_gossip.services._state.unread.YOUNG_SECONDS", LIMIT)
     monkeypatch.setattr("trio_gossip.services._state.wait.WAIT_SECONDS_MAX", LIMIT)
 
 

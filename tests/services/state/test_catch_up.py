@@ -12,14 +12,14 @@ from trio_gossip._model.failures import Evidence, RefusalReason
 from trio_gossip._model.refusals import refusal_error
 from trio_gossip.services._state.catch_up import (
     INTRODUCTION_SECONDS,
-    YOUNG_SECONDS,
     CatchUp,
     Lack,
-    Neighbours,
 )
 from trio_gossip.services._state.holders import FIRST_KEYS_SECONDS, FirstKeys
+from trio_gossip.services._state.neighbours import Neighbours
 from trio_gossip.services._state.records import Scope
 from trio_gossip.services._state.status import CatchUpPhase, PeerStatus, encode_status
+from trio_gossip.services._state.unread import YOUNG_SECONDS
 from trio_gossip.services._state.wait import (
     FIRST_POLL_SECONDS,
     PATIENCE_SECONDS,
@@ -187,7 +187,8 @@ def test_a_member_with_an_unread_store_reports_no_age_for_which_peers_would_wait
 )
 def test_a_member_reports_the_older_state_that_it_waits_for(unread, phase):
     member = wanting_old_state("a")
-    member.catch_up._unread = unread
+    if unread:
+        member.catch_up.on_store_unreadable()
     status = member.catch_up.status()
     assert (status.phase, status.age) == (phase, OLD_STATE.age)
 
@@ -428,7 +429,7 @@ def test_the_wait_for_a_peers_store_lasts_while_both_members_are_active(gone, un
     member = Member("a", "b")
     member.catch_up.on_status_received("a", UNREAD)
     member.lose(gone)
-    assert member.catch_up._unread == unread
+    assert member.catch_up._unread.peer == unread
 
 
 def test_the_wait_for_a_peers_store_has_no_time_limit_and_is_reported_if_it_is_long():
@@ -473,7 +474,8 @@ def test_a_newcomer_never_replaces_an_unread_store():
 )
 def test_only_witnesses_are_fetched_from_unless_a_store_is_unread(peer, unread, sources):
     member = Member("a", "b")
-    member.catch_up._unread = unread
+    if unread:
+        member.catch_up.on_store_unreadable()
     member.catch_up._doubt(witnesses=["a"])
     member.catch_up.on_seed_responded(peer, DIFFERENT)
     assert member.sources == sources
@@ -600,7 +602,8 @@ def test_a_failed_transfer_does_not_displace_the_peer_that_caused_a_later_doubt(
 )
 def test_only_a_mere_doubt_keeps_a_member_asking_the_same_peer(waiting, unread, asked):
     member = waiting("a")
-    member.catch_up._unread = unread
+    if unread:
+        member.catch_up.on_store_unreadable()
     member.meet("b")
     member.run(POLL)
     member.answer("a", FETCHING)
@@ -827,14 +830,14 @@ def test_no_table_keeps_the_name_of_a_member_that_has_gone():
     member.catch_up.on_seed_responded("gone", DIFFERENT)
 
     def tables_with_the_name():
-        fields = vars(member.catch_up) | vars(member.catch_up._wait)
+        fields = vars(member.catch_up) | vars(member.catch_up._wait) | vars(member.catch_up._unread)
         return {
             field
             for field, value in fields.items()
             if value == "gone" or (isinstance(value, Container) and "gone" in value)
         }
 
-    expected = {"_recent", "_fellows", "_unread", "source", "witnesses", "transfers"}
+    expected = {"_recent", "_fellows", "peer", "source", "witnesses", "transfers"}
     assert tables_with_the_name() == expected
     member.lose("gone")
     assert tables_with_the_name() == set()

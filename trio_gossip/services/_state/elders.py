@@ -9,6 +9,12 @@ if TYPE_CHECKING:
     from trio_gossip.engine._service import Host
 
 
+def is_active(host: Host, name: str) -> bool:
+    """Return whether the named member is alive or suspect."""
+    member = host.find(name)
+    return member is not None and member.is_active
+
+
 def find_elder(host: Host, name: str) -> Member | None:
     """Return the named member if it started before this one."""
     me = host.find(host.name)

@@ -8,13 +8,17 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Final
 
+from trio_gossip.services._state.holders import FIRST_KEYS_SECONDS
 from trio_gossip.services._state.records import Scope
+from trio_gossip.services._state.status import CatchUpPhase
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from trio_gossip._util.lru import LRUDict
     from trio_gossip.engine._service import Host
+    from trio_gossip.services._state.ages import Ages
+    from trio_gossip.services._state.holders import FirstKeys
     from trio_gossip.services._state.plane import StatePlane
     from trio_gossip.services._state.status import PeerStatus
 
@@ -51,6 +55,8 @@ class Wait:
     Args:
         host: The engine's interface.
         planes: The plane of each scope.
+        ages: Compares the ages of states.
+        first_keys: Says whether the member has had no keys, and whom it then waits for.
 
     Attributes:
         began: When the member fell behind.
@@ -67,9 +73,13 @@ class Wait:
             has had none. They stay listed when they fail.
     """
 
-    def __init__(self, host: Host, planes: Sequence[StatePlane]) -> None:
+    def __init__(
+        self, host: Host, planes: Sequence[StatePlane], ages: Ages, first_keys: FirstKeys
+    ) -> None:
         self._host = host
         self._planes = planes
+        self._ages = ages
+        self._first_keys = first_keys
         self.began = host.now
         self.give_up_at = host.now + PATIENCE_SECONDS
         self.source: str | None = None
@@ -92,6 +102,33 @@ class Wait:
         """Return whether the member knows that older state exists, and does not merely doubt."""
         return self.wanted_since < math.inf
 
+    # -- what peers have to offer ---------------------------------------------------------
+
+    def has_enough(self, peer: str, status: PeerStatus) -> bool:
+        """Return whether having all records of a peer would end the wait."""
+        # A holder's age stands still while it is paused. It then seems too young, or is itself
+        # behind, because this member tells it of older state, which is its own.
+        if peer in self.holders and status.phase in (CatchUpPhase.SETTLED, CatchUpPhase.BEHIND):
+            return True
+        if status.phase is CatchUpPhase.UNKNOWN:
+            # At most its empty scopes are known, and it counts as having caught up. But
+            # without shared keys it cannot be the holder of the older state.
+            return Scope.SHARED not in status.empty or not self.wants_older_state
+        if status.phase is not CatchUpPhase.SETTLED:
+            return False  # the peer may lack state itself
+        return not self._ages.is_older(self.wanted_since, than=self._ages.since_of(status))
+
+    def note_holder(self, peer: str, status: PeerStatus) -> None:
+        """Record whether a peer can deliver this member's first keys."""
+        if status.phase is CatchUpPhase.UNKNOWN or Scope.SHARED in status.empty:
+            self.holders.discard(peer)  # it may have restarted
+        elif self._first_keys.are_missing() and self.has_enough(peer, status):
+            self.holders.add(peer)
+
+    def awaited_holders(self) -> list[str]:
+        """Return the peers that may yet deliver this member's first keys."""
+        return self._first_keys.awaited(self.holders, self._host.now - self.began)
+
     # -- patience -------------------------------------------------------------------------
 
     def extend(self) -> None:
@@ -99,12 +136,18 @@ class Wait:
         if self._failures <= FAILURES_MAX:
             self.give_up_at = self._host.now + PATIENCE_SECONDS
 
-    def expect_records(self, limit: float | None = None) -> None:
+    def expect_records(self, phase: CatchUpPhase | None = None) -> None:
         """Count records on their way as progress, but not for ever, as a peer may never finish.
 
-        ``limit`` takes the place of ``WAIT_SECONDS_MAX``.
+        ``phase`` is the one that the peer has just reported, if it has.
         """
-        until = min(self._host.now + PATIENCE_SECONDS, self.began + (limit or WAIT_SECONDS_MAX))
+        if not self._first_keys.are_missing():
+            limit = WAIT_SECONDS_MAX
+        elif phase is CatchUpPhase.JOINING:
+            limit = math.inf  # only a wait for DNS keeps a peer joining for long, and has no limit
+        else:
+            limit = FIRST_KEYS_SECONDS
+        until = min(self._host.now + PATIENCE_SECONDS, self.began + limit)
         self.give_up_at = max(self.give_up_at, until)
 
     def notice_progress(self) -> None:
