@@ -205,13 +205,15 @@ async def test_a_second_worker_does_not_repeat_the_wait_of_the_first(network, se
     assert second.seconds["b"] <= most
 
 
-async def test_hosts_that_find_each_other_do_not_wait_for_a_silent_seed(network):
+async def test_hosts_that_find_only_each_other_wait_for_a_silent_seed_as_one_does(network):
     worker = Worker(join=[HOME, EMPTY, SILENT])
-    with trio.move_on_after(5):
+    with trio.move_on_after(15):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(keep_running, network, worker, "a")
             nursery.start_soon(keep_running, network, worker, "b", EMPTY)
-    assert max(worker.seconds["a"], worker.seconds["b"]) <= 2.1
+    for name in "ab":
+        assert 10 <= worker.seconds[name] <= 11.2
+        assert worker.reads[name] == (None, None)
 
 
 async def test_a_locked_store_is_awaited_until_the_timeout_which_is_logged(network, caplog):
