@@ -18,8 +18,9 @@ from trio_gossip.services._jobs.hosts import OUTVOTED_PATIENCES
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
 
-    from trio_gossip._runtime.driver import Driver
+    from trio_gossip._runtime.host import DriverHost
     from trio_gossip._runtime.seed_names import KnownSeed
+    from trio_gossip.services._finding.first_join import FirstJoin
     from trio_gossip.services._finding.peers import Peers
 
 LOOK_SECONDS: Final = 1.0
@@ -30,29 +31,34 @@ class NetworkWatch:
     """Holds a member's jobs back if it has started without a network.
 
     Args:
-        driver: The member's driver.
+        host: The member's driver.
+        first_join: The state of its first join.
         peers: The known members.
         seeds: The remembered seeds by their text.
         join: Tries to join some seeds.
+        hold_jobs: Starts no job before the given time.
     """
 
     def __init__(
         self,
-        driver: Driver,
+        host: DriverHost,
+        first_join: FirstJoin,
         peers: Peers,
         seeds: Mapping[str, KnownSeed],
         join: Callable[[Mapping[str, KnownSeed]], Awaitable[None]],
+        hold_jobs: Callable[[float], None],
     ) -> None:
-        self._driver = driver
-        self._first_join = driver.features.readiness.first_join
+        self._host = host
+        self._first_join = first_join
         self._peers = peers
         self._seeds = seeds
         self._join = join
+        self._hold_jobs = hold_jobs
         self._is_watching = False
 
     def begin(self, nursery: ProtectedNursery, began: float) -> None:
         """Watch the network after a join, if it is the first. Call this before that concludes."""
-        config = self._driver.config
+        config = self._host.config
         # A quorum needs the other hosts anyway, and on the Go protocols jobs go by rank alone.
         if config.quorum or config.wire != "native":
             return
@@ -91,13 +97,11 @@ class NetworkWatch:
     def _observe(self, wait: NetworkWait) -> None:
         held_jobs = wait.holds_jobs
         knows_other_host = bool(self._peers.remote)
-        locator = self._driver.transport.locator
+        locator = self._host.transport.locator
         is_offline = not knows_other_host and self._leads().is_offline(locator)
         wait.observe(trio.current_time(), is_offline=is_offline, knows_other_host=knows_other_host)
         if wait.holds_jobs != held_jobs:
-            jobs = self._driver.features.jobs
-            jobs.board.hosts.wait_for_network(wait.until if wait.holds_jobs else -math.inf)
-            jobs.wake()
+            self._hold_jobs(wait.until if wait.holds_jobs else -math.inf)
 
     def _leads(self) -> Leads:
         leads = Leads()
