@@ -337,3 +337,44 @@ async def test_a_first_catch_up_waits_for_its_only_peer_unless_that_has_ended(ne
                 await new.wait_ready()
             if fault != "crash":
                 assert_has_keys(new)
+
+
+@asynccontextmanager
+async def cut_off_in_first_catch_up(network):
+    """Yield a member whose only peer has fallen silent before it has sent its keys."""
+    async with old_member(network):
+        network.slow(0.05)
+        async with launched(network, "new", NEW, join=[f"{OLD}:7946"]) as new:
+            await new.wait_member("old")
+            network.isolate(OLD)
+            yield new
+
+
+async def test_forgetting_the_lost_peer_ends_the_wait_for_its_keys(network):
+    async with cut_off_in_first_catch_up(network) as new:
+        await trio.sleep(20)
+        assert_refuses(new)
+        await new.forget("old")
+        with trio.fail_after(10):
+            await new.wait_ready()
+
+
+async def test_a_script_does_not_prolong_the_wait_for_a_lost_peer(network, monkeypatch):
+    monkeypatch.setattr("trio_gossip.services._state.holders.FIRST_KEYS_SECONDS", 30)
+    async with cut_off_in_first_catch_up(network) as new:
+        await trio.sleep(25)
+        async with launched(network, "script", NEW, join=[]):
+            await trio.sleep(2)
+        assert_refuses(new)
+        with trio.fail_after(15):
+            await new.wait_ready()
+
+
+async def test_a_member_with_a_wrong_clock_does_not_await_a_paused_peer_beside_a_live_one(network):
+    async with old_member(network), network.programs(program(), "third", host=THIRD):
+        network.set_clock(NEW, 600)
+        network.pause("third")
+        async with launched(network, "new", NEW) as new:
+            with trio.fail_after(60):
+                await new.wait_ready()
+            assert new.shared.get(COUNT) == 41

@@ -8,7 +8,8 @@ Such a member has no copy to continue with. The waits for shared and for expirin
     has failed, and its process is stalled  yes
     has failed, and its host is silent      while no other host is known. Otherwise a founder
                                             that loses power would hold up a whole new cluster.
-    has left, or its port is closed         no
+    has left, is forgotten, or its port     no
+    is closed
 """
 
 from __future__ import annotations
