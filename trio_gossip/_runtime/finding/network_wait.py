@@ -45,6 +45,7 @@ class NetworkWatch:
         first_join: FirstJoin,
         peers: Peers,
         seeds: Mapping[str, KnownSeed],
+        *,
         join: Callable[[Mapping[str, KnownSeed]], Awaitable[None]],
         hold_jobs: Callable[[float], None],
     ) -> None:
