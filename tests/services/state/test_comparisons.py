@@ -191,10 +191,13 @@ def test_a_join_that_starts_a_transfer_does_not_count_a_refused_comparison():
     assert member.counters["state_exchange_busy"] == 0
 
 
-def test_each_seed_is_sent_the_time_but_not_the_member_itself():
-    member = ScriptedMember("b", "c")
+def test_each_seed_is_sent_the_time_but_not_the_member_itself_or_a_later_peer():
+    member = ScriptedMember("b", "c", "d")
+    member.state.catch_up.on_readiness_changed(is_joining=True, is_leaving=False)
     for peer in "abc":
         join(member, peer, DIFFERENT)
+    member.state.catch_up.on_readiness_changed(is_joining=False, is_leaving=False)
+    join(member, "d", DIFFERENT)
     sent = [(peer, parse_update_untrusted(payload)) for peer, payload in member.sent]
     assert sent == [(peer, WallTime(member.wall_ms)) for peer in "bc"]
 
