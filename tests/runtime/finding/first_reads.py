@@ -107,6 +107,8 @@ class History:
                     nursery.start_soon(self._run, start)
                     events.start_soon(self._disturb, start)
             await until(lambda: not self._unread(), READ_SECONDS)
+            for start in self.scene.starts:
+                await self._crash(start)
             nursery.cancel_scope.cancel()
 
     def broken_promises(self):
@@ -170,10 +172,15 @@ class History:
         if mishap_at == math.inf or start.name not in self.network.running:
             return
         if mishap_at == start.crash_at:
-            self._scopes[start].cancel()  # the end of its block kills a process
+            await self._crash(start)
         else:
             with self.network.pause(start.name):
                 await trio.sleep(PAUSE_SECONDS)
+
+    async def _crash(self, start):
+        if start.name in self.network.running:
+            await self.network.crash(start.name)
+        self._scopes[start].cancel()  # or its block would wait for a member that never opens
 
     def _has_met_holder(self, start):
         if start.name not in self.network.running:

@@ -151,17 +151,22 @@ class Scene:
         """
         if self.has_store and start.host == OLD:
             return None
-        # A quorum of the holder's host helps, unless a process without the keys makes it up.
-        has_crashed = self.trouble is Trouble.LATE_CRASH and began < math.inf
-        if has_crashed and (not self.quorum or any(each.host == OLD for each in self.starts)):
-            return Loss.PEER_FAILED
-        if self.quorum:
+        # The quorum is the holder's host, so a new process there makes it up without the keys.
+        if self.quorum and all(each.host != OLD for each in self.starts):
             return None
+        if self.trouble is Trouble.LATE_CRASH and began < math.inf:
+            return Loss.PEER_FAILED
         group = self.group_of(start, self.starts)
+        if self.quorum:
+            is_misled = self.is_held_up(start, began) and any(map(self.is_stray, group))
+            return Loss.CAME_FIRST if is_misled else None
         if start in witnesses:
-            new_hosts = {each.host for each in group} - {OLD}
-            is_cut_off = self.trouble is Trouble.LATE_CUT and start.host != OLD
-            return Loss.PEER_CUT_OFF if is_cut_off and len(new_hosts) > 1 else None
+            # The witnesses may know each other only through the holder.
+            met = [each for witness in witnesses for each in self.group_of(witness, self.starts)]
+            new_hosts = {each.host for each in met} - {OLD}
+            if self.trouble is Trouble.LATE_CUT and start.host != OLD and len(new_hosts) > 1:
+                return Loss.PEER_CUT_OFF
+            return Loss.CAME_FIRST if any(map(self.is_stray, group)) else None
         if self.is_stray(start):
             return Loss.CAME_FIRST
         if self.ways_to_holder(start) and not self.is_held_up(start, began):
