@@ -73,8 +73,8 @@ class Quorum(Feature):
         readiness.lease_ends_at = self._lease.ends_at
 
     async def run(self) -> None:
-        """Keep the lease until cancelled."""
-        while True:
+        """Keep the lease until the member stops."""
+        while not self._host.stopped:
             with trio.CancelScope() as self._sleep:
                 self._step()
                 await trio.sleep_until(self._lease.deadline)
@@ -91,8 +91,6 @@ class Quorum(Feature):
     def _step(self) -> None:
         """Advance the lease, and do what it has decided."""
         host = self._host
-        if host.stopped:
-            return
         self._sync_peers()
         was_restoring = self._lease.phase is LeasePhase.RESTORING
         steps = self._lease.advance(trio.current_time())

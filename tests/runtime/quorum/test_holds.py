@@ -73,3 +73,13 @@ async def test_an_unread_store_is_blamed_only_once_the_join_has_not_made_up_for_
     assert readiness.cause == "joining"
     readiness.set(Hold.JOINING, None)
     assert readiness.cause == "unread"
+
+
+async def test_the_quorum_takes_no_step_once_its_member_has_stopped(nursery, autojump_clock):
+    me = await ScriptedCluster.start(nursery, quorum=["10.0.0.2"])
+    await trio.sleep(LEASE)
+    me.driver.stopped = True  # as the kit's crash does, before the tasks are cancelled
+    # Such a step cannot move the deadline, so it would repeat for ever and stop virtual time.
+    me.features.quorum._step = lambda: pytest.fail("the quorum goes on")
+    me.features.quorum.contact_changed()  # wakes it before the driver has noticed the stop
+    await trio.sleep(3 * LEASE)
