@@ -378,3 +378,22 @@ async def test_a_member_with_a_wrong_clock_does_not_await_a_paused_peer_beside_a
             with trio.fail_after(60):
                 await new.wait_ready()
             assert new.shared.get(COUNT) == 41
+
+
+async def test_two_new_hosts_wait_for_a_holder_that_is_cut_off_from_both(network):
+    async with old_member(network):
+        network.slow(0.05)
+        seeds = [f"{OLD}:7946"]
+        async with (
+            launched(network, "a", NEW, join=seeds) as a,
+            launched(network, "b", THIRD, join=seeds) as b,
+        ):
+            await b.wait_member("old")
+            network.isolate(OLD).end_after(20)
+            await trio.sleep(19)
+            for member in (a, b):
+                assert_refuses(member)
+            for member in (a, b):
+                with trio.fail_after(30):
+                    await member.wait_ready()
+                assert_has_keys(member)

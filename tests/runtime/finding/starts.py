@@ -61,7 +61,6 @@ class Loss(Enum):
     VISITOR = "DNS is down, and a process of another host has no keys either"
     CAME_FIRST = "a process whose seeds do not lead to the keys came first"
     PEER_FAILED = "the peer with the keys has crashed"
-    PEER_CUT_OFF = "the peer with the keys is cut off from several new hosts"
 
 
 @attrs.frozen
@@ -161,11 +160,6 @@ class Scene:
             is_misled = self.is_held_up(start, began) and any(map(self.is_stray, group))
             return Loss.CAME_FIRST if is_misled else None
         if start in witnesses:
-            # The witnesses may know each other only through the holder.
-            met = [each for witness in witnesses for each in self.group_of(witness, self.starts)]
-            new_hosts = {each.host for each in met} - {OLD}
-            if self.trouble is Trouble.LATE_CUT and start.host != OLD and len(new_hosts) > 1:
-                return Loss.PEER_CUT_OFF
             return Loss.CAME_FIRST if any(map(self.is_stray, group)) else None
         if self.is_stray(start):
             return Loss.CAME_FIRST

@@ -715,6 +715,29 @@ def test_a_member_without_keys_waits_for_as_long_as_its_peer_is_a_newcomer():
     assert not member.remarks
 
 
+@pytest.mark.parametrize("life", [OWN_LIFE - 1, OWN_LIFE + 1], ids=["older", "younger"])
+def test_a_newcomer_tells_its_visitors_once_when_it_has_settled(life):
+    member = starting(a=life)
+    with member.catch_up.introduction.dialling():
+        member.meet("b")
+        member.catch_up.on_peer_visited("b", NEWCOMER)
+        member.catch_up.on_search_ended()
+        assert not member.sent
+    member.catch_up.on_search_ended()
+    assert bool(member.sent) is (life > OWN_LIFE)
+    member.catch_up.on_status_received("a", EMPTY)
+    assert not member.is_behind
+    told = [parse_update_untrusted(payload).phase for peer, payload in member.sent if peer == "b"]
+    assert told == [CatchUpPhase.SETTLED]
+
+
+@pytest.mark.parametrize(("peer", "status"), [("a", NEWCOMER), ("b", EMPTY)])
+def test_only_its_settled_source_releases_a_member_without_keys(peer, status):
+    member = starting(a=OWN_LIFE - 1, b=OWN_LIFE + 1)
+    member.catch_up.on_status_received(peer, status)
+    assert member.is_behind
+
+
 def test_a_member_without_keys_waits_as_long_as_a_peer_that_awaits_a_holder():
     member = starting(a=OWN_LIFE - 1)
     member.run(FIRST_KEYS_SECONDS - 2, a=FETCHING)
@@ -729,7 +752,7 @@ def test_a_member_without_keys_waits_as_long_as_a_peer_that_awaits_a_holder():
         pytest.param(None, "a", True, id="active"),
         pytest.param(Evidence.STALLED, "a", True, id="paused"),
         pytest.param(Evidence.SILENT, "", True, id="cut off"),
-        pytest.param(Evidence.SILENT, "a", False, id="vanished from a new cluster"),
+        pytest.param(Evidence.SILENT, "a", True, id="cut off from several hosts"),
         pytest.param(Evidence.REFUSED, "", False, id="crashed"),
     ],
 )

@@ -91,7 +91,7 @@ class Fellows:
         """Forget a member that has gone."""
         self._names.pop(name, None)
 
-    def tell(self, status: PeerStatus, *, but: str) -> None:
+    def tell(self, status: PeerStatus, *, but: str = "") -> None:
         """Send this member's status to all fellows but one."""
         message = encode_status_message(status)
         for name in self._names:

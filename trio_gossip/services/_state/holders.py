@@ -1,15 +1,8 @@
 """Whether a member that has had no keys still waits for a *holder*: a peer that has shown some.
 
-Such a member has no copy to continue with. The waits for shared and for expiring keys both ask::
-
-    The holder                              Is awaited
-    --------------------------------------  ---------------------------------------------------
-    is active                               yes
-    has failed, and its process is stalled  yes
-    has failed, and its host is silent      while no other host is known. Otherwise a founder
-                                            that loses power would hold up a whole new cluster.
-    has left, is forgotten, or its port     no
-    is closed
+Such a member has no copy to continue with. So it awaits a holder that is active, and one that has
+failed but may only be paused or cut off. It does not await one that has left, has been forgotten,
+or has a closed port. The waits for shared and for expiring keys both ask.
 """
 
 from __future__ import annotations
@@ -49,13 +42,9 @@ class FirstKeys:
         """Return the holders that are still worth waiting for after ``waited`` seconds."""
         if not holders or not self.are_missing() or waited >= FIRST_KEYS_SECONDS:
             return []
-        hosts = {member.name: member.address.host for member in self.members()}
-        is_only_host = len(set(hosts.values())) <= 1
-
-        def may_return(name: str) -> bool:
-            evidence = self.evidence(name)
-            if evidence is Evidence.REFUSED:
-                return False
-            return evidence is Evidence.STALLED or is_only_host
-
-        return sorted(name for name in holders if name in hosts or may_return(name))
+        active = {member.name for member in self.members()}
+        return sorted(
+            name
+            for name in holders
+            if name in active or self.evidence(name) is not Evidence.REFUSED
+        )
