@@ -1,4 +1,4 @@
-"""Messages without a subscription: early reliable ones are kept, and other ones are refused."""
+"""Messages without a subscription: early ones are kept, and later ones are dropped or refused."""
 
 import asyncio
 from contextlib import asynccontextmanager
@@ -240,13 +240,58 @@ async def test_a_message_that_does_not_fit_is_refused(gossip_network, monkeypatc
 
 
 @pytest.mark.long
-async def test_datagrams_and_broadcasts_are_not_kept(gossip_network):
+async def test_early_messages_of_all_kinds_are_read_in_their_order_of_arrival(gossip_network):
     async with starting_pair(gossip_network) as (a, b):
         a.send("b", b"1")
-        a.broadcast(b"2")
+        await trio.sleep(STARTUP_SECONDS / 4)
+        await send(a, b"2")
+        a.broadcast(b"3")
         await trio.sleep(STARTUP_SECONDS / 2)
-        assert await read(b.events()) == []
+        with b.events(limit=1) as first:
+            await trio.sleep(STARTUP_SECONDS / 2)  # the start ends between the two subscriptions
+            assert await read(b.events()) == [b"1", b"2", b"3"]
+            assert await read(first) == [b"1", b"2", b"3"]
+    assert b.statistics().messages_unread == 0
+
+
+@pytest.mark.long
+async def test_datagrams_and_broadcasts_are_kept_for_a_long_start_and_no_longer(gossip_network):
+    async with gossip_network.clusters("a", "b") as (a, b):
+        with driver_of(b).features.rpc_server.starting():
+            a.send("b", b"1")
+            a.broadcast(b"2")
+            await send(a, b"3")
+            await trio.sleep(10 * STARTUP_SECONDS)
+        await trio.sleep(STARTUP_SECONDS / 2)
+        assert b.statistics().messages_unread == 0
+        await trio.sleep(STARTUP_SECONDS)
         assert b.statistics().messages_unread == 2
+        assert await read(b.events()) == [b"3"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("limit", "value"), [("EARLY_MESSAGES_MAX", 1), ("EARLY_BYTES_MAX", 3)])
+async def test_datagrams_crowd_out_no_reliable_message(gossip_network, monkeypatch, limit, value):
+    monkeypatch.setattr(unread, limit, value)
+    async with starting_pair(gossip_network) as (a, b):
+        a.send("b", b"one")
+        a.send("b", b"one")
+        await trio.sleep(STARTUP_SECONDS / 4)
+        await send(a, b"two")
+        assert await read(b.events()) == [b"one", b"two"]
+        assert b.statistics().messages_unread == 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("end", ["leave", "crash"])
+async def test_a_stop_counts_a_kept_datagram_without_a_warning(gossip_network, caplog, end):
+    async with starting_pair(gossip_network) as (a, b):
+        a.send("b", b"1")
+        await trio.sleep(STARTUP_SECONDS / 4)
+        if end == "crash":
+            await gossip_network.crash("b")
+    assert b.statistics().messages_unread == 1
+    assert "never called events()" not in caplog.text
 
 
 @pytest.mark.long
@@ -314,11 +359,19 @@ RECEIVERS = {
 @pytest.mark.long
 @pytest.mark.sockets
 @pytest.mark.parametrize("kind", RECEIVERS)
-async def test_a_greeting_reaches_a_newcomer_that_first_fetches_shared_keys(kind, tmp_path):
+@pytest.mark.parametrize("delivery", ["datagram", "broadcast", "reliable"])
+async def test_a_greeting_reaches_a_newcomer_that_first_fetches_shared_keys(
+    kind, delivery, tmp_path
+):
     async def greet(events):
         async for event in events:
             if isinstance(event, MemberJoined):
-                await send(a, b"hello")
+                if delivery == "datagram":
+                    a.send("b", b"hello")
+                elif delivery == "broadcast":
+                    a.broadcast(b"hello")
+                else:
+                    await send(a, b"hello")
                 return
 
     async with open_member("a", HERE) as a, trio.open_nursery() as nursery:
