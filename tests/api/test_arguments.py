@@ -215,7 +215,7 @@ async def test_each_way_to_add_a_job_with_each_way_to_name_it(
         return nullcontext()
 
     async with gossip_network.cluster("a", tags={"role": "web"}) as a:
-        await a.run_once(added_as("schema-7"), nothing, tag=tag)
+        await a.run_once(format(added_as("schema-7")), nothing, tag=tag)
         with outcome():
             await a.forget_job(named_as("schema-7"), tag=named_tag)
         a.add_every(added_as("report"), 3600, nothing, tag=tag)
@@ -238,7 +238,7 @@ async def test_the_job_with_an_enums_label_wins_over_the_one_with_its_value(goss
 async def test_forgetting_an_enums_job_twice_spares_the_job_with_its_value(gossip_network):
     async with gossip_network.cluster("a") as a:
         await a.run_once("schema-7", nothing)
-        await a.run_once(mixed_enum("schema-7"), nothing)
+        await a.run_once("Names.LABEL", nothing)
         await a.forget_job(mixed_enum("schema-7"))
         with pytest.raises(LocalProtocolError, match="there is no job"):
             await a.forget_job(mixed_enum("schema-7"))
@@ -249,7 +249,7 @@ async def test_forgetting_an_enums_job_twice_spares_the_job_with_its_value(gossi
 async def test_an_enum_finds_its_job_although_a_long_tag_hides_the_label(gossip_network):
     tags = {"role": "x" * 200}
     async with gossip_network.cluster("a", tags=tags) as a:
-        await a.run_once(mixed_enum("schema-7"), nothing, tag=tags)
+        await a.run_once("Names.LABEL", nothing, tag=tags)
         await a.forget_job(mixed_enum("schema-7"), tag=tags)
         assert a.jobs() == []
 
@@ -259,11 +259,27 @@ async def test_forgetting_an_enums_job_twice_spares_the_other_one_with_a_long_ta
     tags = {"role": "x" * 200}
     async with gossip_network.cluster("a", tags=tags) as a:
         await a.run_once("schema-7", nothing, tag=tags)
-        await a.run_once(mixed_enum("schema-7"), nothing, tag=tags)
+        await a.run_once("Names.LABEL", nothing, tag=tags)
         await a.forget_job(mixed_enum("schema-7"), tag=tags)
         with pytest.raises(LocalProtocolError, match="there is no job"):
             await a.forget_job(mixed_enum("schema-7"), tag=tags)
         assert len(a.jobs()) == 1
+
+
+@pytest.mark.long
+def test_run_once_refuses_an_enum_whose_new_value_would_be_skipped(play):
+    async def migrate(a, _b, key):
+        with pytest.raises(TypeError, match=r"pass the text 'Names\.LABEL' to keep this job's"):
+            await a.run_once(key, nothing)
+        return a.jobs()
+
+    assert play(migrate, mixed_enum("schema-7")) == []
+
+
+async def periodic_job_names(a, _b, text):
+    a.add_every(text("report"), 3600, nothing)
+    await anyio.sleep(1)
+    return [job.key for job in a.jobs()]
 
 
 async def job_names(a, key, tag=None):
@@ -278,7 +294,7 @@ async def replica_names(a, _b, text):
 
 
 STORED_NAMES = {
-    "a job's key": lambda a, b, text: job_names(a, text("schema-7")),
+    "a job's key": periodic_job_names,
     "a job's tag": lambda a, b, text: job_names(a, "schema-7", text("role=web")),
     "its name": lambda a, b, text: job_names(a, "schema-7", {text("role"): "web"}),
     "its value": lambda a, b, text: job_names(a, "schema-7", {"role": text("web")}),
@@ -303,10 +319,10 @@ async def test_the_advised_texts_keep_what_a_store_holds(gossip_network, caplog)
     async def migrate():
         runs.append("migrated")
 
-    async def run_member(key, role, name, letter):
+    async def run_member(role, name, letter):
         letters = set()
         async with gossip_network.cluster("a", store="a.db", tags={"role": role}) as a:
-            await a.run_once(key, migrate, tag={"role": role})
+            await a.run_once("schema-7", migrate, tag={"role": role})
             replica = await a.replicate(
                 name, snapshot=lambda: bytes(sorted(letters)), merge=letters.update, save=True
             )
@@ -315,10 +331,9 @@ async def test_the_advised_texts_keep_what_a_store_holds(gossip_network, caplog)
             await a.leave()
         return bytes(sorted(letters))
 
-    await run_member(mixed_enum("schema-7"), mixed_enum("web"), mixed_enum("words"), b"a")
-    assert "stop all members, and then pass the text 'Names.LABEL'" in caplog.text
+    await run_member(mixed_enum("web"), mixed_enum("words"), b"a")
     assert "stop all members, and then pass the text 'words'" in caplog.text
-    assert await run_member("Names.LABEL", mixed_enum("web"), "words", b"b") == b"ab"
+    assert await run_member(mixed_enum("web"), "words", b"b") == b"ab"
     assert runs == ["migrated"]
 
 

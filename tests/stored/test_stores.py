@@ -132,7 +132,7 @@ def test_a_deletion_wins_over_an_earlier_write(store, set_date, tmp_path):
 
 
 @stores(FORMATS)
-def test_finished_jobs_do_not_run_again_and_an_enum_is_known_by_its_label(store, caplog):
+def test_finished_jobs_do_not_run_again_and_an_enum_is_known_by_its_label(store):
     runs = []
     with start(store, tags={"role": "web"}) as member:
         done = {(job.key, job.tag) for job in member.jobs() if job.is_done}
@@ -140,10 +140,11 @@ def test_finished_jobs_do_not_run_again_and_an_enum_is_known_by_its_label(store,
 
         patient = member.within(PATIENCE)
         patient.run_once("migration", runs.append, "migration")
-        patient.run_once(Names.SCHEMA, runs.append, "label", tag={"role": Names.WEB})
+        with pytest.raises(TypeError, match=r"pass the text 'Names\.SCHEMA'"):
+            patient.run_once(Names.SCHEMA, runs.append, "enum", tag={"role": Names.WEB})
+        patient.run_once("Names.SCHEMA", runs.append, "label", tag={"role": Names.WEB})
         patient.run_once("schema-7", runs.append, "value", tag={"role": "web"})
     assert runs == ["value"]
-    assert "pass the text 'Names.SCHEMA'" in caplog.text
 
 
 @stores(FORMATS)

@@ -2,7 +2,8 @@
 
 A ``(str, Enum)`` equals its value, but an f-string gives its label, such as ``Jobs.SCHEMA``. The
 names of jobs, replicas and the adapters' topics are built from that label. Stores and peers hold
-those names, so they must stay as they are, and get a warning.
+those names, so they must stay as they are, and get a warning. ``run_once`` raises it for its
+key, because it would take the work of a new value for done.
 """
 
 from __future__ import annotations
