@@ -17,7 +17,7 @@ from tests.platforms.shell import RECIPES, check, expect, read, sh
 AGENTS = ("gossip-0", "gossip-1", "gossip-2")
 WORKERS_PER_POD = 2
 POLL_SECONDS = 0.25
-LAPSE = "it serves nobody"
+LAPSE = "it is not ready until most of them respond"
 RECOVERY = "has its quorum again"
 
 

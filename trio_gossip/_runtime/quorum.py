@@ -223,7 +223,11 @@ class Quorum(Feature):
         phase = self._lease.phase
         if phase is LeasePhase.LAPSED and self._logged_cause is None:
             self._logged_cause = self.describe_lapse()
-            logger.warning("%s; it serves nobody until most of them respond", self._logged_cause)
+            logger.warning(
+                "%s; it is not ready until most of them respond, but still reads and writes its own"
+                " copy of the keys",
+                self._logged_cause,
+            )
         elif phase is LeasePhase.HELD and self._logged_cause is not None:
             self._logged_cause = None
             logger.warning("this member has its quorum again")

@@ -128,6 +128,7 @@ async def test_a_lapse_is_logged_with_its_hosts_and_so_is_its_end(gossip_network
             await gossip_network.run_for(LEASE + 0.5)
         await members["c0"].wait_ready()
     assert "no quorum: 10.0.0.1 does not respond, 10.0.0.2 does not respond" in caplog.text
+    assert "but still reads and writes its own copy of the keys" in caplog.text
     assert "has its quorum, but 10.0.0.3 does not respond" in caplog.text
     assert "has its quorum again" in caplog.text
 
