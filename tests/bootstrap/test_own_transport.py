@@ -272,12 +272,12 @@ def test_equal_partials_return_the_same_member(opener):
 
 @pytest.mark.long
 @pytest.mark.parametrize(("function", "host"), [("same", "b"), ("other", "a")])
-def test_a_different_partial_restarts_the_member(opener, function, host):
+def test_a_different_partial_is_refused(opener, function, host):
     other = opener if function == "same" else Opener()
-    with start_member("a", **opener.at("a")) as first, start_member("a", **other.at(host)) as new:
-        assert first.is_running is False
-        assert new.is_running is True
-        assert opener.closed == ["a"]
+    with start_member("a", **opener.at("a")):
+        with pytest.raises(ConfigError, match="differs in transport:"):
+            start_member("a", **other.at(host))
+        assert opener.closed == []
 
 
 def test_adapters_with_one_name_and_equal_partials_share_a_member(opener):

@@ -166,7 +166,7 @@ def test_the_flask_application_revokes_without_its_quorum_and_then_fails(monkeyp
     monkeypatch.setenv("TRIO_GOSSIP_STORE", str(tmp_path / "gossip.db"))
 
     options = {"quorum": ["127.0.0.2"], "start_timeout": 0.1}
-    with trio_gossip.start_member(bind="127.0.0.1:0", **options) as member:
+    with trio_gossip.start_member(bind="127.0.0.1:0", store=None, **options) as member:
         monkeypatch.setattr(trio_gossip, "start_member", lambda **_options: member)
         client = runpy.run_path(str(ROOT / "docs/examples/tokens_app.py"))["app"].test_client()
         assert client.get("/check/stolen").status_code == 503
@@ -181,7 +181,7 @@ def test_the_flask_application_accepts_no_token_while_it_catches_up(monkeypatch,
     pytest.importorskip("flask")
     monkeypatch.setenv("TRIO_GOSSIP_STORE", str(tmp_path / "gossip.db"))
 
-    with trio_gossip.start_member(bind="127.0.0.1:0") as ready:
+    with trio_gossip.start_member(bind="127.0.0.1:0", store=None) as ready:
         member = Unready(ready)
         monkeypatch.setattr(trio_gossip, "start_member", lambda **_options: member)
         client = runpy.run_path(str(ROOT / "docs/examples/tokens_app.py"))["app"].test_client()

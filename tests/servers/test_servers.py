@@ -236,7 +236,7 @@ def test_a_worker_leaves_on_reload_and_at_ctrl_c(server, command):
     assert server.wait_departures({first, second}) == {first: MemberLeft, second: MemberLeft}
 
 
-def test_a_notebook_cell_can_be_rerun_and_changed_settings_restart_the_member(server, monkeypatch):
+def test_a_notebook_cell_can_be_rerun_and_changed_settings_need_a_close(server, monkeypatch):
     jupyter = pytest.importorskip("jupyter_client")
     start = "import programs; from trio_gossip import start_member; "
     start += "a = start_member(**programs.arguments()"
@@ -244,8 +244,11 @@ def test_a_notebook_cell_can_be_rerun_and_changed_settings_restart_the_member(se
         cwd=str(server.folder), env=server.environment
     )
     try:
-        for cell in (f"{start})", f"{start})", f"{start}, tags={{'role': 'web'}})"):
-            assert client.execute_interactive(cell, timeout=SOON)["content"]["status"] == "ok"
+        edited = f"{start}, tags={{'role': 'web'}})"
+        cells = (f"{start})", f"{start})", edited, "assert a.is_running; a.close()", edited)
+        replies = [client.execute_interactive(cell, timeout=SOON)["content"] for cell in cells]
+        assert [reply["status"] for reply in replies] == ["ok", "ok", "error", "ok", "ok"]
+        assert "differs in tags:" in replies[2]["evalue"]
         (name,) = server.names()
         assert server.wait_departures({name}) == {name: MemberLeft}
         assert server.watcher.wait_member(name).tags == {"role": "web"}
