@@ -286,8 +286,8 @@ def test_an_update_that_fills_a_packet_is_sent_and_a_larger_one_is_rejected():
     payload = bytes(host.room)
     act(bench, lambda host: host.send("a", payload))
     [packet] = [each for each in bench.sent if ServiceNews(ECHO, payload) in each.messages]
-    assert packet.size <= 1400
-    assert packet.size >= 1400 - NEWS_OVERHEAD
+    assert 1232 - NEWS_OVERHEAD <= packet.size <= 1232
+    payload += bytes(1400 - 1232)  # a single update may take the packet limit
     act(bench, lambda host: host.tell(1, payload))
     bench.clear()
     bench.wait(1.0)

@@ -24,8 +24,8 @@ def header_size_is_not_counted(patch):
 def the_limit_of_the_link_is_ignored(patch):
     """Fill packets up to the configured size, although the transport's limit is lower."""
 
-    def init(original, self, config, me, codec, rng, packet_limit, *, table=None):
-        original(self, config, me, codec, rng, 8 * packet_limit, table=table)
+    def init(original, self, config, me, codec, rng, transport_limit, *, table=None):
+        original(self, config, me, codec, rng, 8 * transport_limit, table=table)
 
     patch.wrap(Context, "__init__", init)
 

@@ -141,7 +141,7 @@ def responses_with_room(room, names, monkeypatch):
     """Return the responses about some members, if a packet has ``room`` bytes for entries."""
     bench = Bench()
     bench.know("a", *names)
-    free = CODEC.room(context_of(bench).packet_limit).free
+    free = CODEC.room(context_of(bench).fill_limit).free
     empty = CODEC.encode(BucketRows(0, "me", 0, b""))
     monkeypatch.setattr(buckets, "HEADER_SLACK_BYTES", free - len(empty) - room)
     return responses_to(bench, *names)

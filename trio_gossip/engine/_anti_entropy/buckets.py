@@ -138,7 +138,7 @@ class Buckets:
         """
         context = self._context
         empty = context.codec.encode(BucketRows(0, context.name, 0, b""))
-        free = context.codec.room(context.packet_limit).free - len(empty) - HEADER_SLACK_BYTES
+        free = context.codec.room(context.fill_limit).free - len(empty) - HEADER_SLACK_BYTES
         found: dict[int, list[bytes]] = {at: [] for at in buckets}
         for mark, entry in self._active():
             entries = found.get(bucket_of(mark))
