@@ -15,7 +15,7 @@ _OTHER_KEYS: Final = "other keys still admit to the cluster: "
 UNKNOWN_KEY_WARNING: Final = (
     "this member knew no key with that ID; check the ID, unless you are repeating a removal"
 )
-"""Commands recognize this warning by its whole text."""
+"""For a removal while some members cannot be asked. Commands recognize it by its whole text."""
 
 
 def grace_warning(seconds: float) -> str:

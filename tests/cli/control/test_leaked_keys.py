@@ -1,4 +1,4 @@
-"""The warning of ``keys remove`` about other keys that still admit."""
+"""``keys remove`` refuses a mistyped ID, and warns of other keys that still admit."""
 
 import json
 import sys
@@ -7,13 +7,14 @@ from types import SimpleNamespace
 import pytest
 
 from tests.cli.processes import command
-from trio_gossip import open_member
+from trio_gossip import Address, Member, MemberState, open_member
 from trio_gossip._bootstrap.options import values
 from trio_gossip._control.key_warnings import (
     UNKNOWN_KEY_WARNING,
     other_keys_warning,
     split_leak_warning,
 )
+from trio_gossip._runtime.features import Features
 from trio_gossip_transports import Key, Keyring
 
 pytestmark = pytest.mark.sockets
@@ -27,30 +28,45 @@ def member(path, *keys):
     return open_member("a", "127.0.0.1:0", keyring=Keyring(keys), control=path, leave_linger=0.0)
 
 
-@pytest.mark.parametrize("options", [[], ["--json"]])
-async def test_a_mistyped_id_differs_from_the_right_one_only_by_a_warning(socket_folder, options):
+@pytest.mark.long
+@pytest.mark.parametrize("options", [[], ["--leaked"], ["--grace"], ["--leaked", "--json"]])
+async def test_a_mistyped_id_fails_each_time_and_the_right_one_never(socket_folder, options):
     path = str(socket_folder / "socket")
-    remove = ["keys", "remove", "--leaked", "--control", path, *options]
-    async with member(path, NEW, OLD) as a:
-        await a.keys.remove(OLD.fingerprint, leaked=False)
-        wrong = await command(*remove, "0123abcd")
-        right = await command(*remove, OLD.fingerprint)
-    assert wrong.stderr == f"warning: {other_keys_warning([OLD.fingerprint])}\n"
-    assert right.stderr == ""
-    assert wrong.stdout == right.stdout
-    assert wrong.exit_code == right.exit_code == 0
+    remove = ["keys", "remove", "--control", path, *options]
+    async with member(path, NEW, OLD):
+        for _ in range(2):
+            wrong = await command(*remove, "0123abcd")
+            assert wrong.exit_code == 1
+            assert "no member has or remembers a key with the ID 0123abcd" in wrong.stderr
+            assert (await command(*remove, OLD.fingerprint)).exit_code == 0
 
 
 @pytest.mark.long
-async def test_installed_keys_are_named_only_after_an_unknown_id(socket_folder):
+async def test_a_removal_can_be_repeated_after_a_restart(socket_folder):
     path = str(socket_folder / "socket")
-    remove = ["keys", "remove", "--leaked", "--control", path]
-    async with member(path, NEW, OLD, NEXT):
-        wrong = await command(*remove, "0123abcd")
-        right = await command(*remove, OLD.fingerprint)
-    assert OLD.fingerprint in wrong.stderr
-    assert NEW.fingerprint not in wrong.stderr
-    assert right.stderr == ""
+    file = socket_folder / "keys"
+    Keyring([NEW, OLD]).save(file)
+    for _ in range(2):
+        async with open_member("a", "127.0.0.1:0", keyring=file, control=path, leave_linger=0.0):
+            done = await command("keys", "remove", OLD.fingerprint, "--control", path)
+        assert (done.exit_code, done.stderr) == (0, "")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_removed", [False, True])
+async def test_an_id_that_only_a_peer_knows_is_accepted(socket_folder, is_removed):
+    path = str(socket_folder / "socket")
+    keyring = Keyring([NEW, OLD])
+    async with (
+        member(path, NEW) as a,
+        open_member("b", "127.0.0.1:0", keyring=keyring, join=[a.local.address], leave_linger=0.0),
+    ):
+        await a.wait_member("b")
+        if is_removed:
+            keyring.remove(OLD)
+        done = await command("keys", "remove", "--leaked", OLD.fingerprint, "--control", path)
+    assert (done.exit_code, done.stderr) == (0, "")
+    assert keyring.list() == (NEW,)
 
 
 @pytest.mark.long
@@ -83,8 +99,13 @@ def test_the_members_own_warning_stays_in_its_row():
     assert split_leak_warning("not saved") == ("not saved", "")
 
 
-async def test_an_unknown_id_gets_a_warning_from_a_member_with_one_key(socket_folder):
+@pytest.mark.long
+async def test_an_unknown_id_only_warns_while_a_failed_member_may_have_the_key(
+    socket_folder, monkeypatch
+):
     path = str(socket_folder / "socket")
+    failed = Member("b", Address("10.0.0.2", 7946), MemberState.FAILED, 1)
+    monkeypatch.setattr(Features, "unaccounted_members", lambda _: [failed])
     async with member(path, NEW):
         done = await command("keys", "remove", "--leaked", "0123abcd", "--control", path)
     assert done.exit_code == 0
@@ -98,14 +119,16 @@ async def test_json_on_a_terminal_holds_the_warning(socket_folder, monkeypatch):
     terminal = SimpleNamespace(isatty=lambda: True)
     on_terminal = SimpleNamespace(platform=sys.platform, stdout=terminal, stderr=terminal)
     monkeypatch.setattr("trio_gossip.cli.control.output.sys", on_terminal)
-    async with member(path, NEW, OLD):
-        done = await command("keys", "remove", "--leaked", "0123abcd", "--json", "--control", path)
+    async with member(path, NEW, OLD, NEXT) as a:
+        await a.keys.remove(OLD.fingerprint, leaked=False)
+        remove = ["keys", "remove", "--leaked", "--json", "--control", path]
+        done = await command(*remove, NEXT.fingerprint)
     [row] = json.loads(done.stdout)["members"]
-    assert row["warning"] == other_keys_warning([OLD.fingerprint])
+    assert row["warning"].endswith(other_keys_warning([OLD.fingerprint]))
     assert done.stderr == ""
 
 
-async def test_a_key_whose_grace_period_has_ended_counts_as_unknown(socket_folder):
+async def test_a_key_whose_grace_period_has_ended_is_remembered(socket_folder):
     path = str(socket_folder / "socket")
     now = 0.0
     keyring = Keyring([NEW, OLD, NEXT], grace=60, clock=lambda: now)
@@ -115,4 +138,4 @@ async def test_a_key_whose_grace_period_has_ended_counts_as_unknown(socket_folde
         await a.keys.remove(OLD.fingerprint, leaked=False)
         now = 61.0
         done = await command("keys", "remove", "--leaked", OLD.fingerprint, "--control", path)
-    assert done.stderr == f"warning: {other_keys_warning([NEXT.fingerprint])}\n"
+    assert (done.exit_code, done.stderr) == (0, "")

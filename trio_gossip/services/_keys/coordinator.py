@@ -22,7 +22,9 @@ from trio_gossip.services._keys.wire import (
     KeyOperation,
     KeyPhase,
     KeyRequest,
+    Removal,
     decode_answer_untrusted,
+    decode_removals_untrusted,
     encode_request,
 )
 
@@ -92,7 +94,7 @@ class KeyRound:
         self._in_flight -= 1
         if isinstance(answer, bytes):
             try:
-                self._answers[name] = decode_answer_untrusted(answer)
+                self._answers[name] = self._decode(answer)
             except DecodeError as error:
                 self._answers[name] = KeyAnswer(
                     ok=False, error=f"malformed response: {error.reason}"
@@ -101,6 +103,18 @@ class KeyRound:
             # The report adds the member's name to each error.
             self._answers[name] = KeyAnswer(ok=False, error=str(answer).removeprefix(f"{name} "))
         self.start()
+
+    def _decode(self, payload: bytes) -> KeyAnswer:
+        answer = decode_answer_untrusted(payload)
+        if self._request.asks_for_removals:
+            return with_removals(answer, decode_removals_untrusted(payload))
+        return answer
+
+
+def with_removals(answer: KeyAnswer, removals: Iterable[Removal]) -> KeyAnswer:
+    """Return a response in which the IDs of the removed keys follow those of the installed ones."""
+    removed = [removal.key_id.hex() for removal in removals]
+    return attrs.evolve(answer, keys=(*answer.keys, *removed))
 
 
 CHECK_SECONDS: Final = LEASE_SECONDS / 2
@@ -113,15 +127,20 @@ NEWCOMER: Final = KeyAnswer(ok=False, error="joined during the change")
 
 
 class KeyListing:
-    """An operation that collects the key IDs of all active members."""
+    """An operation that collects the key IDs of all active members.
+
+    With ``removed``, it also collects those of the removals that they remember.
+    """
 
     def __init__(
         self,
         host: Host,
         locally: Callable[[KeyRequest], KeyAnswer],
         ended: Callable[[KeyReport], None],
+        *,
+        removed: bool,
     ) -> None:
-        request = KeyRequest(KeyOperation.LIST, KeyPhase.CHECK)
+        request = KeyRequest(KeyOperation.LIST, KeyPhase.CHECK, leaked=removed)
         names = [member.name for member in host.members()]
         self._ended = ended
         self._round = KeyRound(host, request, names, locally, self._done)

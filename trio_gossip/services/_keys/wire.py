@@ -82,6 +82,11 @@ class KeyRequest:
     secret: bytes = attrs.field(default=b"", repr=False)
     leaked: bool = False
 
+    @property
+    def asks_for_removals(self) -> bool:
+        """Return whether the response is to name the removed keys."""
+        return self.operation is KeyOperation.LIST and self.leaked
+
 
 @attrs.frozen
 class Removal:
