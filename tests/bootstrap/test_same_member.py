@@ -35,6 +35,15 @@ def test_other_keys_are_refused_and_not_shown(other):
     assert NEW.text not in str(raised.value)
 
 
+def test_a_path_equals_its_text_and_a_list_its_tuple(tmp_path):
+    path = tmp_path / "members.json"
+    with (
+        start_member("a", join=(), snapshot=str(path), **QUICK) as first,
+        start_member("a", join=[], snapshot=path, **QUICK) as again,
+    ):
+        assert again is first
+
+
 def test_a_refused_call_names_the_arguments_and_leaves_the_member_as_it_was():
     with start_member(cluster="shop", tags={"role": "web"}, **QUICK) as first:
         first.shared.set_json("revoked", True)
