@@ -100,6 +100,15 @@ def test_the_members_own_warning_stays_in_its_row():
 
 
 @pytest.mark.long
+async def test_a_removal_goes_ahead_if_no_listing_can_start(socket_folder, monkeypatch):
+    path = str(socket_folder / "socket")
+    monkeypatch.setattr("trio_gossip.services._keys.service.LISTINGS_MAX", 0)
+    async with member(path, NEW):
+        done = await command("keys", "remove", "--leaked", OLD.fingerprint, "--control", path)
+    assert (done.exit_code, done.stderr) == (0, f"warning: {UNKNOWN_KEY_WARNING}\n")
+
+
+@pytest.mark.long
 async def test_an_unknown_id_only_warns_while_a_failed_member_may_have_the_key(
     socket_folder, monkeypatch
 ):

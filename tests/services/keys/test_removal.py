@@ -6,7 +6,7 @@ import pytest
 from tests.services.keys.world import LIST, NEW, OLD, REMOVE, USE, KeyWorld, id_of
 from trio_gossip import KeyChangeError, MemberState
 from trio_gossip.services._keys.removal import SETTLE_SECONDS
-from trio_gossip.services._keys.service import Keys
+from trio_gossip.services._keys.service import KeyCommand, Keys
 
 
 def switched(names="abc"):
@@ -130,3 +130,19 @@ def test_a_peers_list_stops_no_other_removal_and_leaves_no_warning(state, leaked
     world = seen_by_b(state)
     assert world.run("a", REMOVE, OLD, leaked=leaked).answers["b"].warning == ""
     assert world.rings_are(NEW)
+
+
+def test_a_search_for_a_local_key_asks_nobody():
+    world = KeyWorld("abc", OLD, NEW)
+    world.services["a"].call(KeyCommand(LIST, id_of(NEW)), 1)
+    assert list(world.report(1).answers) == ["a"]
+    assert not world.letters
+
+
+def test_a_search_does_not_wait_for_a_slow_member_once_the_key_is_found():
+    world = KeyWorld("abc")
+    world.rings["b"].install(NEW)
+    world.services["a"].call(KeyCommand(LIST, id_of(NEW)), 1)
+    world.deliver()
+    assert list(world.report(1).answers) == ["a", "b"]
+    assert world.settle() == 1  # the late response does not end it again

@@ -47,6 +47,7 @@ class KeyRound:
             locally is never sent.
         locally: Handles the request on the local member.
         done: Called once with all responses, possibly before :meth:`start` returns.
+        sought: A key ID in hexadecimal. The first response that names it ends the round.
     """
 
     def __init__(
@@ -56,8 +57,12 @@ class KeyRound:
         names: Iterable[str],
         locally: Callable[[KeyRequest], KeyAnswer],
         done: Callable[[dict[str, KeyAnswer]], None],
+        *,
+        sought: str = "",
     ) -> None:
         self._host = host
+        self._sought = sought
+        self._is_found = False
         self._request = request
         self._payload = encode_request(request)
         self._waiting = deque(sorted(names, key=lambda name: (name != host.name, name)))
@@ -73,7 +78,7 @@ class KeyRound:
             if name == self._host.name:
                 answer = self._locally(self._request)
                 self._answers[name] = answer
-                if not answer.ok:  # no other member has been contacted yet
+                if not answer.ok or self._sought in answer.keys:  # no peer has been asked yet
                     self._waiting.clear()
                 continue
             try:
@@ -91,6 +96,8 @@ class KeyRound:
 
     def _on_response(self, name: str, answer: bytes | Exception) -> None:
         """Record a member's response, or its failure, and contact the next member."""
+        if self._is_found:
+            return
         self._in_flight -= 1
         if isinstance(answer, bytes):
             try:
@@ -102,7 +109,11 @@ class KeyRound:
         else:
             # The report adds the member's name to each error.
             self._answers[name] = KeyAnswer(ok=False, error=str(answer).removeprefix(f"{name} "))
-        self.start()
+        self._is_found = self._sought in self._answers[name].keys
+        if self._is_found:
+            self._done(self._answers)
+        else:
+            self.start()
 
     def _decode(self, payload: bytes) -> KeyAnswer:
         answer = decode_answer_untrusted(payload)
@@ -129,7 +140,8 @@ NEWCOMER: Final = KeyAnswer(ok=False, error="joined during the change")
 class KeyListing:
     """An operation that collects the key IDs of all active members.
 
-    With ``removed``, it also collects those of the removals that they remember.
+    With a ``sought`` ID, it also collects those of the removals that they remember, and ends as
+    soon as a member names that ID.
     """
 
     def __init__(
@@ -138,12 +150,12 @@ class KeyListing:
         locally: Callable[[KeyRequest], KeyAnswer],
         ended: Callable[[KeyReport], None],
         *,
-        removed: bool,
+        sought: bytes,
     ) -> None:
-        request = KeyRequest(KeyOperation.LIST, KeyPhase.CHECK, leaked=removed)
+        request = KeyRequest(KeyOperation.LIST, KeyPhase.CHECK, leaked=bool(sought))
         names = [member.name for member in host.members()]
         self._ended = ended
-        self._round = KeyRound(host, request, names, locally, self._done)
+        self._round = KeyRound(host, request, names, locally, self._done, sought=sought.hex())
 
     def start(self) -> None:
         """Send the first requests."""
