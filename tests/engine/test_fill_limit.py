@@ -4,6 +4,7 @@ import pytest
 
 from tests.engine.test_batches import queue_updates, resting
 from trio_gossip import Config
+from trio_gossip.codec._native.fields import cluster_mark
 from trio_gossip.codec.messages import ServiceNews
 from trio_gossip.engine._turn.outbox import fill_limit_for
 
@@ -39,3 +40,13 @@ def test_large_updates_travel_alone_and_take_turns_with_the_others(small, large)
     for sent in bench.sent:
         if sent.size > 1232:
             assert [len(message.payload) for message in sent.messages] == [1300]
+
+
+def test_updates_of_each_size_are_sent_after_adopting_a_cluster_name():
+    bench = resting(members=4)
+    bench.engine._context.adopt_cluster(cluster_mark("shop"), "n0")
+    sizes = range(1210, 1230, 3)
+    payloads = {payload for size in sizes for payload in queue_updates(bench, 1, size=size)}
+    bench.wait(2.0)
+    assert {message.payload for message in bench.messages(ServiceNews)} == payloads
+    assert not bench.engine._context.outbox.fits(bytes(1400 - 2))
