@@ -283,11 +283,12 @@ def test_a_direct_update_is_sent_immediately_and_only_to_its_recipient():
 def test_an_update_that_fills_a_packet_is_sent_and_a_larger_one_is_rejected():
     bench = ServiceBench()
     host = bench.echo.host
-    payload = bytes(host.room)
+    payload = bytes(host.fill_room)
     act(bench, lambda host: host.send("a", payload))
     [packet] = [each for each in bench.sent if ServiceNews(ECHO, payload) in each.messages]
     assert 1232 - NEWS_OVERHEAD <= packet.size <= 1232
-    payload += bytes(1400 - 1232)  # a single update may take the packet limit
+    payload = bytes(host.room)
+    assert host.room - host.fill_room == 1400 - 1232
     act(bench, lambda host: host.tell(1, payload))
     bench.clear()
     bench.wait(1.0)

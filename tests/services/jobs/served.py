@@ -81,7 +81,7 @@ class Served(Ranked):
     def respond(self, request):
         """Deliver a request, and return the peer's response by the same route."""
         self.deliver(encode(request.message))
-        room = STREAM_BYTES if request.route == STREAM else self.host.room
+        room = STREAM_BYTES if request.route == STREAM else self.host.fill_room
         response = self.altered(request.message.target, room, is_request=False)
         if request.route == STREAM:
             request.answered(response)

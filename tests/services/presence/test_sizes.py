@@ -84,7 +84,7 @@ def test_the_log_returns_exactly_the_rows_that_fit():
 def test_an_update_takes_a_stream_only_if_it_exceeds_a_datagram():
     for excess in around(0):
         sender = Sender()
-        values = fill(sender, sender.host.room - HEADER_BYTES + excess)
+        values = fill(sender, sender.host.fill_room - HEADER_BYTES + excess)
         datagrams = sender.wait(SOON)
         streamed = [parse_untrusted(request.payload) for request in sender.letters]
         (update,) = streamed if excess > 0 else datagrams

@@ -136,6 +136,8 @@ def test_a_replaced_value_is_not_sent_to_a_writer_that_has_left():
     assert forwarded(member) == []
 
 
-@pytest.mark.parametrize(("size", "count"), [(10, 1), (ScriptedMember.room, 0)])
+@pytest.mark.parametrize(
+    ("size", "count"), [(10, 1), (ScriptedMember.fill_room, 1), (ScriptedMember.room, 0)]
+)
 def test_a_replaced_value_is_sent_only_if_it_fits_a_datagram(size, count):
     assert len(forwarded(after_losing_to_a_new_peer(bytes(size)))) == count

@@ -71,7 +71,7 @@ def test_only_the_latest_gossiped_records_are_remembered(monkeypatch, scope):
 def test_a_record_over_the_local_packet_limit_is_gossiped_as_an_announcement(scope):
     world = StateWorld()
     world.write("a", "k", bytes(200), scope)
-    world.hosts["b"].room = 100
+    world.hosts["b"].fill_room = 100
     world.gossip("a", "b")
     (payload,) = world.hosts["b"].broadcasts.values()
     assert isinstance(service.parse_update_untrusted(payload), service.Announced)

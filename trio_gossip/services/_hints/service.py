@@ -178,7 +178,7 @@ class Hints(Service):
             self._handle(message, name)
             return
         with suppress(LocalProtocolError):  # the member is gone
-            for datagram in wire.encode(message, self._host.room):
+            for datagram in wire.encode(message, self._host.fill_room):
                 self._host.send(name, datagram)
                 self._host.bump("hint_sent")
 
