@@ -91,7 +91,7 @@ class Process:
         woke_at: The time at which its last pause ended.
     """
 
-    fill_room = 1000
+    room = fill_room = 1000
 
     def __init__(self, world, name, build, tags):
         self.world, self.name, self.build, self.tags = world, name, build, tags
