@@ -145,6 +145,15 @@ async def test_the_loss_of_a_host_stops_no_call_if_the_others_are_alike(
         assert kind.get(b, "k") == b"v"
 
 
+async def test_a_peer_without_a_store_is_asked_only_once(gossip_network, kind, monkeypatch):
+    dials = count_calls(monkeypatch, Syncs, "_use_stream")
+    async with gossip_network.programs(with_stores_on(), *HOSTS) as (a, _, _):
+        await kind.write(a, "first")
+        await trio.sleep(a.config.stream_timeout)  # a further request would need a new stream
+        await kind.write(a, "second")
+        assert len(dials) == 2
+
+
 async def test_the_only_store_of_a_quorum_is_awaited(gossip_network):
     kind = Kind("expiring")
     async with gossip_network.programs(with_stores_on("c"), *HOSTS) as (a, _, _):

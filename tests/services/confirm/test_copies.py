@@ -11,8 +11,8 @@ NEEDED = Writes(state=3, mark=5)
 LATER = Writes(state=4, mark=9)
 
 
-def member(name):
-    return Member(name, Address(name, 1), MemberState.ALIVE, 1, b"", VERSIONS_DEFAULT)
+def member(name, life=1):
+    return Member(name, Address(name, 1), MemberState.ALIVE, 1, b"", VERSIONS_DEFAULT, life=life)
 
 
 @pytest.mark.parametrize("held", [Writes(2, 9), Writes(4, 4)])
@@ -33,6 +33,21 @@ def test_one_sync_covers_all_that_the_peer_had_before_it():
     copy.saved = copy.wanted
     copy.want(LATER, Writes(7, 12))
     assert not copy.is_due
+
+
+def test_a_peer_without_a_store_counts_unasked_once_it_has_the_writes():
+    copy = Copy(member("b"), Storage.MEMORY)
+    copy.want(NEEDED, Writes(2, 9))
+    assert not copy.saved.covers(NEEDED)
+    copy.want(NEEDED, LATER)
+    assert copy.saved == LATER
+    assert not copy.is_due
+
+
+def test_a_peer_whose_restart_would_not_show_is_asked_each_time():
+    copy = Copy(member("b", life=0), Storage.MEMORY)
+    copy.want(NEEDED, LATER)
+    assert copy.is_due
 
 
 KINDS = {
