@@ -91,11 +91,13 @@ def test_rounds_without_eager_copies_have_no_batches():
     assert {len(batch) for batch in batches(bench)} == {1}
 
 
+@pytest.mark.parametrize("settings", [{}, {"eager_copies": 0}], ids=["eager", "rounds"])
 @pytest.mark.parametrize("size", [50, 1000])
-def test_a_backlog_from_the_only_peer_does_not_block_local_updates(size):
-    bench = resting(members=1)
-    queue_updates(bench, 20, size, source="n0")
+def test_a_backlog_from_the_only_peer_does_not_block_local_updates(size, settings):
+    bench = resting(members=1, **settings)
+    queue_updates(bench, 40, size, source="n0")
     bench.engine._components.requests.enqueue_broadcast(SERVICE, "key", b"ours", is_ours=True)
     bench.wait(5.0)
     copies = bench.engine._context.queue.pace.copies
     assert bench.messages(ServiceNews) == [ServiceNews(SERVICE, b"ours")] * copies
+    assert not bench.engine._context.queue.service
