@@ -71,7 +71,7 @@ def test_the_page_names_the_silent_hosts_for_which_jobs_wait(tmp_path):
 
         for host in far:
             host.ip("link set eth0 down")
-        shows(browser, "is waiting for hosts: this member does not run 'report'", "#trouble")
+        shows(browser, "is waiting for hosts: it does not run 'report'", "#trouble")
         shows(browser, "10.9.0.2, 10.9.0.3", "#trouble")
         shows(browser, "trio-gossip forget b c", "#trouble")
         shows(browser, "report has no runner", "#trouble")
