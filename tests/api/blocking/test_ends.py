@@ -220,4 +220,5 @@ def test_each_kind_of_process_exit_gives_the_expected_event_and_exit_code():
     assert ends == {name: (end, code) for name, (_, end, code) in PROGRAMS.items()}, errors
     if sys.version_info >= (3, 13):
         assert "KeyboardInterrupt" in errors.pop("child that is terminated")
-    assert not any(text for name, text in errors.items() if "sigterm" in name or "child" in name)
+    quiet = {name: text for name, text in errors.items() if "sigterm" in name or "child" in name}
+    assert not any(quiet.values()), quiet
