@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from tests.engine.clusters import cluster, split, states
-from trio_gossip.codec.messages import Ack, Alive, Broadcast, Dead, Ping, UserMessage
+from trio_gossip.codec.messages import Ack, Alive, Broadcast, Dead, Ping, ServiceNews, UserMessage
 from trio_gossip.engine import OpenExchange
 from trio_gossip.testing import Observer
 from trio_gossip.testing.checkers.inside import messages_of
@@ -124,3 +124,16 @@ def test_no_member_sends_more_copies_of_an_update_than_the_transmit_limit(wire, 
     for update, origin in ((broadcast, "a"), (Alive, "b")):
         copies = traffic.messages[update]
         assert copies[origin] == max(copies.values()) == 8
+
+
+@pytest.mark.parametrize("size", [2, 3, 5])
+def test_in_a_small_cluster_an_update_goes_once_from_each_member_to_each(size):
+    world = cluster(*NAMES[:size])
+    world.run(30.0)
+    traffic = watch(world)
+    world.do("a", "broadcast", b"news")
+    world.run(5.0)
+    world.write("b", "shared", b"value", shared=True)
+    world.run(5.0)
+    for update in (Broadcast, ServiceNews):
+        assert traffic.messages[update] == dict.fromkeys(NAMES[:size], size - 1)

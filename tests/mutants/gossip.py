@@ -23,6 +23,7 @@ def newer_update_does_not_replace_older(patch):
         original(self, (key, data), data, subject, source)
 
     patch.wrap(Lane, "put", put)
+    patch.returns(Lane, "echo", None)  # it would not find the message under its key
 
 
 @mutant("slip: the cap of the queue is a setting that nobody reads", point=12)
@@ -86,3 +87,13 @@ def dead_members_count_in_the_cluster_size(patch):
 def retransmissions_are_not_paced(patch):
     """Send all transmissions of an update in one burst, so that a brief outage loses them all."""
     patch.returns(Pace, "gap", 0.0)
+
+
+@mutant("slip: an echo is taken for an acknowledgement by the whole cluster")
+def first_echo_ends_the_gossip(patch):
+    """Stop sending an update as soon as any one peer has sent it."""
+
+    def heard(original, self, identity, peer):
+        self.discard(self.echoed[identity])
+
+    patch.wrap(Lane, "heard", heard)
