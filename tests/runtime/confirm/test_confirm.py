@@ -10,9 +10,11 @@ from tests.drivers import driver_of
 from trio_gossip import MemberState, PeerUnreachableError, UnconfirmedError, open_member
 from trio_gossip._runtime import confirm
 from trio_gossip._runtime.store import table
+from trio_gossip._runtime.streams import StreamTasks
 from trio_gossip.services._expiring.channels import Sender
 from trio_gossip.services._state.receipts import Receipts
 from trio_gossip_transports import Key, Keyring
+from trio_gossip_transports._encrypted import stream as encrypted
 
 pytestmark = pytest.mark.long
 
@@ -117,6 +119,22 @@ async def test_the_stream_is_kept_for_the_next_call_but_not_for_long(gossip_netw
             assert a.statistics().streams == quiet + 1
         await trio.sleep(a.config.stream_timeout / 2)
         assert a.statistics().streams == quiet
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+async def test_a_request_on_a_kept_stream_needs_its_task_only_if_the_socket_is_full(
+    gossip_network, monkeypatch, is_full
+):
+    shared = Kind("shared")
+    async with gossip_network.clusters("a", "b", keyring=Keyring([Key.generate()])) as (a, _):
+        await trio.sleep(5)
+        await shared.write(a, "first")
+        if is_full:  # the encrypted stream keeps the request, and waits for an empty write
+            monkeypatch.setattr(encrypted, "send_nowait", lambda _, data: data)
+        performed = count_calls(monkeypatch, StreamTasks, "_perform")
+        await shared.write(a, "second", timeout=1)
+        writes = [action.data for _, action, _ in performed if not action.more]
+        assert writes == ([b""] if is_full else [])
 
 
 async def test_a_call_waits_for_a_slow_peer_and_a_cancelled_one_harms_no_other(
