@@ -4,10 +4,12 @@ from collections import Counter
 
 import pytest
 
+from tests.engine.bench import NEVER
 from tests.engine.clusters import cluster, split, states
 from trio_gossip.codec.messages import Ack, Alive, Broadcast, Dead, Ping, ServiceNews, UserMessage
 from trio_gossip.engine import OpenExchange
-from trio_gossip.testing import Observer
+from trio_gossip.engine.membership._digest import mark_of
+from trio_gossip.testing import Observer, Simulation
 from trio_gossip.testing.checkers.inside import messages_of
 
 pytestmark = pytest.mark.long
@@ -137,3 +139,39 @@ def test_in_a_small_cluster_an_update_goes_once_from_each_member_to_each(size):
     world.run(5.0)
     for update in (Broadcast, ServiceNews):
         assert traffic.messages[update] == dict.fromkeys(NAMES[:size], size - 1)
+
+
+def numbered(size):
+    """Return a quiet cluster, and the names of its members in the order of the ring."""
+    world = Simulation(1)
+    names = [f"m{number}" for number in range(size)]
+    world.start_converged(names, push_pull_interval=NEVER)
+    world.run(1.0)
+    return world, sorted(names, key=mark_of)
+
+
+@pytest.mark.parametrize(("size", "copies"), [(6, 4), (16, 4), (17, 8)])
+def test_the_echoes_of_both_neighbours_end_a_state_update_but_no_broadcast(size, copies):
+    world, ring = numbered(size)
+    traffic = watch(world)
+    world.write(ring[0], "shared", b"value", shared=True)
+    world.run(1.0)
+    world.do(ring[0], "broadcast", b"news")
+    world.run(1.0)
+    assert traffic.messages[ServiceNews] == dict.fromkeys(ring, copies)
+    assert traffic.messages[Broadcast] == dict.fromkeys(ring, 8)
+
+
+def test_the_cold_copies_go_to_the_neighbour_whose_echo_is_missing():
+    world, ring = numbered(9)
+    traffic = watch(world)
+    links = [(name, ring[4]) for name in ring if name != ring[4]]
+    world.links.cut(links)
+    world.write(ring[0], "shared", b"value", shared=True)
+    world.run(0.3)
+    assert ring[4] not in traffic.messages[ServiceNews]
+    world.links.mend(links)
+    world.run(0.15)
+    sent = traffic.messages[ServiceNews]
+    assert ring[4] in sent, "it has received the update, and forwards it"
+    assert {name for name in ring if sent[name] > 4} == {ring[3], ring[5]}

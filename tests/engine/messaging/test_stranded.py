@@ -142,7 +142,7 @@ def test_a_broadcast_made_while_alone_does_not_wait_for_a_second_peer():
 
 
 def test_changes_in_a_larger_cluster_do_not_search_the_table(monkeypatch):
-    bench = bench_with(*"abcdef")
+    bench = bench_with(*"abcdefghijklmnopq")  # too many for echoes, also after a failure
     bench.do("broadcast", b"x")
     monkeypatch.setattr(Membership, "__iter__", lambda _: pytest.fail("the table was searched"))
     fail(bench, "a")
