@@ -5,6 +5,8 @@ import pytest
 from tests.engine.bench import NEVER, UNPROBED, alive, settled
 from tests.engine.service_bench import ECHO, Echo, ServiceBench
 from trio_gossip.codec.messages import Alive, Broadcast, Dead, ServiceNews
+from trio_gossip.engine.membership._digest import mark_of
+from trio_gossip.engine.membership._ring import SUCCESSORS_MAX
 
 NEWS = Broadcast("a", 1, 1, b"x")
 
@@ -19,11 +21,10 @@ def copies(bench, names):
     return [len(bench.messages(Broadcast, to=name)) for name in names]
 
 
-@pytest.mark.parametrize("names", ["a", "ab", "abcd"])
+@pytest.mark.parametrize("names", ["ab", "abcd"])
 @pytest.mark.parametrize("delay", [0.0, 0.01], ids=["heard first", "sent first"])
 def test_each_peer_gets_one_copy_and_no_round_follows(names, delay):
     bench = bench_with(*names)
-    bench.engine._context.queue.membership.clear()  # the only peer's own claim stays queued
     bench.receive("a", NEWS)
     bench.wait(delay)
     for name in names[1:]:
@@ -46,13 +47,23 @@ def test_gossip_goes_on_while_a_peer_is_unheard():
 
 
 def test_the_echo_of_a_replaced_broadcast_does_not_count():
-    bench = bench_with("a")
+    bench = bench_with(*"ab")
     bench.do("broadcast", b"old", key=b"key")
     bench.wait(0.01)
-    [old] = bench.messages(Broadcast)
+    [old] = bench.messages(Broadcast, to="a")
     bench.clear()
     bench.do("broadcast", b"new", key=b"key")
     bench.receive("a", old)
+    bench.receive("b", old)
+    assert sum(copies(bench, "ab")) == 8
+
+
+def test_between_two_members_a_broadcast_is_not_echoed_and_awaits_no_echo():
+    bench = bench_with("a")
+    bench.receive("a", NEWS)
+    assert copies(bench, "a") == [0]
+    bench.do("broadcast", b"ours")
+    assert not bench.engine._context.queue.user.echoed
     assert copies(bench, "a") == [8]
 
 
@@ -84,11 +95,24 @@ def test_a_member_that_joins_before_the_last_echo_gets_the_update():
     assert copies(bench, "c") != [0]
 
 
-def test_a_broadcast_whose_only_peer_leaves_before_the_echo_is_not_stranded():
-    bench = bench_with("a")
-    bench.receive("a", NEWS, Dead(1, "a", "a"))
-    assert copies(bench, "a") == [0]
+def test_a_broadcast_that_each_peer_has_sent_is_not_stranded_when_one_leaves():
+    bench = bench_with(*"ab")
+    bench.receive("a", NEWS)
+    bench.receive("b", NEWS, Dead(1, "b", "b"))
+    assert copies(bench, "ab") == [0, 0]
     assert bench.count("broadcast_stranded") == 0
+
+
+def test_members_that_have_left_do_not_hide_a_ring_neighbour():
+    names = [f"m{number}" for number in range(SUCCESSORS_MAX + 10)]
+    bench = bench_with(*names)
+    context = bench.engine._context
+    ring = sorted([context.name, *names], key=mark_of)
+    place = ring.index(context.name)
+    after = ring[place + 1 :] + ring[:place]
+    for name in after[4:-4]:
+        bench.receive(name, Dead(1, name, name))
+    assert context.echo_peers == (after[-1], after[0])
 
 
 def test_a_claim_is_sent_in_full_although_each_peer_has_sent_it():

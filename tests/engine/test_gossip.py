@@ -100,12 +100,11 @@ def test_a_member_sends_no_eager_copies_after_a_stall():
     assert len(bench.messages(Broadcast)) == 8
 
 
-def test_a_broadcast_from_the_only_peer_does_not_stay_queued():
+def test_a_broadcast_from_the_only_peer_is_not_queued():
     """If such messages stayed queued, a new member would receive hundreds of old ones."""
     bench = Bench()
     bench.know("a")
     bench.receive("a", Broadcast("a", 1, 1, b"x"))
-    bench.wait(2 * bench.config.eager_coalesce)
     assert bench.engine.statistics().user_queue == 0
 
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 from trio_gossip.engine.membership._digest import mark_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
     from trio_gossip.engine.membership._table import Entry, Membership
 
@@ -29,6 +29,13 @@ REBUILD_SECONDS: Final = 0.001
 """Minimum seconds between rebuilds of the successor list, per member in the table, because a
 rebuild scans the whole table. Until the next rebuild, a new member relies on random gossip.
 """
+
+
+def ring_neighbours(me: str, peers: Iterable[str]) -> tuple[str, str]:
+    """Return the predecessor and the successor of ``me`` on the ring that it forms with peers."""
+    ring = sorted([me, *peers], key=lambda name: (mark_of(name), name))
+    place = ring.index(me)
+    return ring[place - 1], ring[(place + 1) % len(ring)]
 
 
 class Successors:
