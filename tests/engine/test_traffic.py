@@ -176,3 +176,16 @@ def test_the_cold_copies_go_to_the_neighbour_whose_echo_is_missing():
     sent = traffic.messages[ServiceNews]
     assert ring[4] in sent, "it has received the update, and forwards it"
     assert {name for name in ring if sent[name] > 4} == {ring[3], ring[5]}
+
+
+@pytest.mark.parametrize("silent", [1, -1], ids=["successor", "predecessor"])
+def test_a_silent_neighbour_does_not_take_all_cold_copies(silent):
+    world, ring = numbered(9)
+    traffic = watch(world)
+    for key in "abc":  # The order is random, so one write in 16 does need anti-entropy.
+        world.links.cut([(ring[0], name) for name in ring[1:]])
+        world.write(ring[0], key, b"value", shared=True)
+        world.run(0.02)
+        world.links.mend([(ring[0], name) for name in ring[1:] if name != ring[silent]])
+        world.run(0.7)
+    assert set(traffic.messages[ServiceNews]) == set(ring)
