@@ -138,7 +138,6 @@ class _ViewBackend(ThreadBackend):
                 raise _freeze_error(reading.method, f"async with cluster.{reading.method}(...)")
 
     def _is_in_loop(self) -> bool:
-        """Return whether the calling thread is running the member's event loop."""
         try:
             return asyncio.get_running_loop() is self._thread.loop
         except RuntimeError:

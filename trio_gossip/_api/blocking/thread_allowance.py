@@ -84,7 +84,6 @@ class _Check:
         self._lacks_clocks = None in clocks
 
     def find(self) -> Finding:
-        """Return what the check has found so far."""
         used = sum(max(0.0, read_cpu_clock(clock) - then) for clock, then in self._used.items())
         used_by_all = used_by_process() - self._used_by_all
         if self._lacks_clocks:  # the threads may have used all of it
