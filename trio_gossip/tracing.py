@@ -104,7 +104,6 @@ class _Span:
         return fields
 
     def set_server(self, member: Member) -> None:
-        """Record the member that the call is sent to."""
         self._span.set_attributes(_describe_server(member))
 
     def end(self, outcome: str, error: BaseException | None = None) -> None:
@@ -131,7 +130,6 @@ class _Span:
             span.end()
 
     def _set_error(self, outcome: str, error: BaseException | None) -> None:
-        """Give the span the error status, and describe the exception if there is one."""
         span = self._span
         if error is None:
             span.set_attribute("error.type", outcome)
@@ -145,7 +143,6 @@ class _Span:
 
 
 def _client_outcome(error: BaseException) -> str:
-    """Return the outcome of a call that has raised ``error`` to its caller."""
     if isinstance(error, AnswerError):
         if error._fields:  # pyright: ignore[reportPrivateUsage] - private to the package
             return "declared"  # only a declared error has fields, and it counts as an answer

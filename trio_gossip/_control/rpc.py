@@ -81,7 +81,6 @@ async def _ask_all(
 async def _ask_one(
     cluster: Cluster, name: str, request: _AskRequest, deadline: float, send_row: SendRow
 ) -> _Failures:
-    """Call one member, and send its response."""
     response = None
     try:
         with trio.CancelScope(deadline=deadline):

@@ -230,7 +230,6 @@ class Router:
                     self._keep(channel)
 
     def _expire(self, channel: LocalChannel, now: float) -> None:
-        """Drop a channel's expired messages."""
         while channel.queue:
             expires_at, _ = channel.queue[0]
             if expires_at > now:

@@ -77,7 +77,6 @@ def data_record(status: Status) -> Record:
 
 
 def _topic_record(topic: str, subscribers: int, failure: FailingTopic | None) -> Record:
-    """Return a topic's entry in ``/data``."""
     record: Record = {"name": topic, "subscribers": subscribers}
     if failure is None:
         return record

@@ -125,7 +125,6 @@ class ErrorQueue:
 
 
 def _enable_error_queue(udp: socket.socket) -> bool:
-    """Enable the socket's error queue, and return whether that succeeded."""
     if sys.platform != "linux":
         return False
     try:

@@ -120,7 +120,6 @@ def _read_interfaces() -> Iterator[Interface]:
 
 
 def _read_addresses() -> Iterator[tuple[int, str]]:
-    """Yield each IP address, after the number of its interface."""
     for body in _dump(_RTM_GETADDR, _ADDRESS.size):
         family, number = _ADDRESS.unpack_from(body)
         attributes = dict(_split(body[_ADDRESS.size :], _ATTRIBUTE))

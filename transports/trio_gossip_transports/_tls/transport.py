@@ -307,7 +307,6 @@ class TLSTransport(TransportWrapper[TLSStatistics]):
             self._log_throttled(str(source), error)
 
     def _log_throttled(self, peer: str, error: HandshakeError) -> None:
-        """Log a failed handshake, at most once per ``LOG_INTERVAL_SECONDS`` for each fault."""
         if self._throttle.admits(error.fault, trio.current_time()):
             _log.warning("%s %s", peer, error)
 

@@ -132,14 +132,12 @@ class StrangerRules(Rules):
     async def _intrude(
         self, nursery: trio.Nursery, stranger: Stranger, junk: bytes, ending: Ending
     ) -> None:
-        """Start a stranger's connection in ``nursery``, and wait until it is connected."""
         connected = trio.Event()
         nursery.start_soon(_misbehave, stranger, connected, junk, ending)
         with trio.fail_after(self.seconds_max):
             await connected.wait()
 
     async def _check_stream_works(self, left: Transport, right: Transport) -> None:
-        """Assert that ``right``, which is echoing, serves a new stream."""
         await trio.sleep(0.01)  # lets the strangers be first in the queue
         with trio.move_on_after(self.seconds_max):
             async with await left.open_stream(right.local_address) as stream:

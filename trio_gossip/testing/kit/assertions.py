@@ -57,7 +57,6 @@ FAILED_ASSERTIONS: Final = FailedAssertions()
 
 
 def _assertions_in(error: BaseException) -> Iterator[AssertionError]:
-    """Yield the error if it is a failed assertion, or those that a nursery has wrapped in it."""
     if isinstance(error, AssertionError):
         yield error
     elif isinstance(error, BaseExceptionGroup):

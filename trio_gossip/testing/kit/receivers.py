@@ -57,7 +57,6 @@ class _Receivers:
                     self._real_install(signal.SIGTERM, self._test_handler)
 
     def is_open(self, process: Tasks) -> bool:
-        """Return whether the handler of a process is that of a receiver."""
         module = getattr(self._handlers.get(process), "__module__", None) or ""
         return module.startswith("trio.")
 

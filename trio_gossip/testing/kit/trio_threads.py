@@ -77,11 +77,9 @@ class _Limits:
         self._polling: set[_Siblings] = set()
 
     def allow(self, task: Task) -> bool:
-        """Return whether a task may hold the clock."""
         return task not in self._endless and _Siblings.of(task) not in self._polling
 
     def held(self, tasks: list[Task], seconds: float) -> None:
-        """Record that these tasks have held the clock together."""
         for task in tasks:
             self._since_step[task] += seconds
             if self._since_step[task] >= THREAD_WAIT:
@@ -96,7 +94,6 @@ class _Limits:
         self._since_step.pop(task, None)
 
     def jumps(self, seconds: float) -> None:
-        """Record that the clock is about to jump by ``seconds``."""
         for siblings in list(self._excess):
             self._excess[siblings] -= seconds
             if self._excess[siblings] <= 0:
@@ -180,7 +177,6 @@ def is_put_off(task: Task) -> bool:
 
 
 def _task_tree(task: Task) -> Iterator[Task]:
-    """Yield a task, and the tasks in its nurseries at any depth."""
     yield task
     for nursery in task.child_nurseries:
         for child in nursery.child_tasks:

@@ -89,7 +89,6 @@ class MemberlistSealer:
         return self._reject(body, opened)
 
     def _reject(self, body: bytes, flaw: Flaw) -> Opened:
-        """Classify and count a datagram that has our label but could not be decrypted."""
         if _is_plain(body):
             self.counts["unsealed"] += 1
             return Opened([], [], Trouble.UNSEALED)
@@ -100,7 +99,6 @@ class MemberlistSealer:
         return Opened([], [], Trouble.UNKNOWN_KEY if flaw is Flaw.UNKNOWN_KEY else None)
 
     def _other_label(self, data: bytes) -> Opened:
-        """Classify and count a datagram whose label is different or missing."""
         is_labelled = len(data) > 2 and data[0] == LABEL and 0 < data[1] < len(data) - 1
         if is_labelled or _is_plain(data) or (len(data) >= SEALED_BYTES and data[0] in _SEALED):
             self.counts["other_label"] += 1

@@ -126,7 +126,6 @@ def label_header(label: bytes) -> bytes:
 
 
 def _unpadded(data: bytes) -> bytes | Flaw:
-    """Validate and strip the PKCS #7 padding of version 0."""
     size = data[-1]
     if not 1 <= size <= BLOCK_BYTES or len(data) % BLOCK_BYTES:
         return Flaw.PADDING

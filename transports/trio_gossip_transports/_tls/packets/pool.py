@@ -227,7 +227,6 @@ class PacketPool:
             link.scope.cancel()
 
     def _back_off(self, link: PacketLink) -> None:
-        """Put a link into exponential backoff."""
         seconds = min(BACKOFF_SECONDS * 2.0 ** min(link.failures, 16), BACKOFF_SECONDS_MAX)
         link.failures += 1
         link.back_off(trio.current_time() + seconds)
@@ -263,7 +262,6 @@ class PacketPool:
             _log.exception("unexpected error on a TLS packet connection")
 
     async def _open(self, link: PacketLink) -> None:
-        """Dial an outgoing connection, and run it until it ends."""
         try:
             with link.scope:
                 stream = await self._dialled_stream(link)
@@ -305,7 +303,6 @@ class PacketPool:
         return None
 
     async def _accept(self, stream: TLSStream, source: Address) -> None:
-        """Read the hello frame of an incoming connection, and run the connection until it ends."""
         now = trio.current_time()
         link = PacketLink(source, None, is_accepted=True, used=now, names=stream.peer_names)
         self._links.add_accepted(link)

@@ -187,7 +187,6 @@ class RandomFaults:
                 await self._inject(plan, nursery)
 
     async def _inject(self, plan: Plan, nursery: trio.Nursery) -> None:
-        """Wait for a fault's moment, and start it."""
         if plan.relation is Relation.AFTER:
             await _poll(lambda: not self._outages.open)
             self._routine.resume(trio.current_time())
@@ -208,7 +207,6 @@ class RandomFaults:
                 self._strike(plan, self._add_victims(plan, victim, rng), moment, nursery)
 
     def _targets(self, plan: Plan) -> list[str]:
-        """Return the members that a fault could hit now."""
         members = self._outages.members
         if self._last is not None and plan.relation is not Relation.AFTER:
             is_on_top = plan.relation is Relation.ON_TOP

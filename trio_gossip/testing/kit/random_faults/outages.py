@@ -101,7 +101,6 @@ class Outages:
         return phase in (Phase.LOADING, Phase.STARTING, Phase.SERVING)
 
     def _open_on(self, name: str) -> Iterator[Outage]:
-        """Yield the open outages of a member and of its host."""
         host = self._network.host_of(name)
         for outage in self.open:
             hosts = map(self._network.host_of, outage.victims) if outage.kind in OF_HOSTS else ()
