@@ -360,7 +360,6 @@ def _split_source(text: str) -> tuple[str, bytes]:
 
 
 def _without_fields(kind: type[MessageAck | LineHeld | LineReleased]) -> FrameCoder:
-    """Return the coder of a frame that has only a version and a code."""
     return FrameCoder(kind, encode=lambda _: [], decode=lambda _: kind(), field_count=0)
 
 

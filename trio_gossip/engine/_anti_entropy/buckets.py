@@ -263,7 +263,6 @@ def _encode_entry(mark: int, incarnation: int) -> bytes:
 
 
 def _decode_entries(rows: bytes) -> dict[int, int]:
-    """Decode bucket entries into a mapping from member id to incarnation."""
     numbers = (
         int.from_bytes(rows[at : at + ROW_BYTES], "big") for at in range(0, len(rows), ROW_BYTES)
     )

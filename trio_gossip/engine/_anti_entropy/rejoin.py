@@ -104,7 +104,6 @@ class _Lost:
     """The pending ping of the last attempt."""
 
     def cancel_probe(self) -> None:
-        """Stop waiting for an ack to the last ping."""
         if self.probe is not None:
             self.probe.end()
             self.probe = None

@@ -189,7 +189,6 @@ class Reach:
 
     @property
     def _quorum(self) -> int:
-        """Return the number of members that must agree on a problem."""
         table = self._context.table
         is_remote = self._context.is_remote
         afar = (
@@ -283,7 +282,6 @@ class Reach:
         return _combine([trial.datagrams for trial in self._round.found.values()], wanted)
 
     def _conclude(self, verdict: Reached) -> None:
-        """Store a changed verdict, and log the problem or the recovery."""
         context = self._context
         had_trouble = bool(self.trouble)
         self.verdict = verdict

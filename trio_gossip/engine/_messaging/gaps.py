@@ -303,5 +303,4 @@ class GapRecovery(Service):
 
 
 def _bits(mask: int) -> Iterator[int]:
-    """Yield the positions of the set bits, in ascending order."""
     return (at for at in range(mask.bit_length()) if mask >> at & 1)

@@ -79,7 +79,6 @@ class Successors:
         return self._names
 
     def _following(self) -> list[str]:
-        """Compute the successors' names in one pass over the table."""
         mine = (mark_of(self._me), self._me)
         after: list[tuple[int, str]] = []
         before: list[tuple[int, str]] = []

@@ -203,12 +203,10 @@ def _thinned(points: Sequence[Any], most: int) -> Iterator[Any]:
 
 
 def _bin(time: float, end: float) -> int:
-    """Return the index of the equal-width bin of the run that contains ``time``."""
     return min(BINS_MAX - 1, int(time / end * BINS_MAX)) if end else 0
 
 
 def _load(journeys: Iterable[Journey], end: float) -> list[int]:
-    """Return the number of packets sent in each bin."""
     counts = [0] * BINS_MAX
     for journey in journeys:
         counts[_bin(journey.sent, end)] += 1

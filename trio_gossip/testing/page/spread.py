@@ -319,7 +319,6 @@ class Spread:
         rumour.draw(time, states.count(BeliefState.SUSPECT), knowing, len(states))
 
     def _close_if_resolved(self, at: int, rumour: Rumour) -> None:
-        """Close a rumour if it has been refuted or has reached every member."""
         time, suspecting, knowing, others = rumour.curve[-1]
         if self._up[at] and rumour.left_at is None:
             if not suspecting and not knowing:

@@ -261,7 +261,6 @@ class Playing:
         return True
 
     def _views(self) -> str:
-        """Describe the missing and the extra members in each process's view."""
         processes = self.simulation.processes
         running = set(processes)
         views: list[str] = []

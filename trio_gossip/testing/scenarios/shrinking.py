@@ -81,7 +81,6 @@ class _Shrinker:
         self._tried: set[str] = set()
 
     def accepts(self, candidate: Scenario) -> bool:
-        """Try a candidate, and keep it if it still fails. Return whether it was kept."""
         text = candidate.to_json()
         if self.left <= 0 or candidate == self.best or text in self._tried:
             return False
@@ -93,7 +92,6 @@ class _Shrinker:
         return True
 
     def accepts_any(self, candidates: Iterator[Scenario | None]) -> bool:
-        """Keep the first candidate that still fails. Return whether there was one."""
         return any(candidate is not None and self.accepts(candidate) for candidate in candidates)
 
     def fewer_steps(self) -> None:

@@ -418,7 +418,6 @@ def _combined(faults: LinkFaults, changes: Mapping[str, Any]) -> LinkFaults:
 
 
 def _merged(name: str, old: Any, more: Any) -> Any:
-    """Return one field of ``LinkFaults`` with a further layer applied."""
     if name == "latency":
         old_low, old_high = old
         more_low, more_high = more

@@ -93,7 +93,6 @@ class Investigation:
         return self._is_same(outcome)
 
     def _try(self, faults: Numbers | None) -> Outcome:
-        """Replay the test, keep the failure if it is the same, and show the progress."""
         outcome = self._replay(faults)
         self._replays += 1
         if faults is not None and isinstance(outcome, Failure) and self._is_same(outcome):

@@ -231,12 +231,10 @@ class SharedTable(Membership):
             self._step = 1 + int(rng.random() * size)
 
     def _slot_at(self, position: int) -> int:
-        """Return the slot at a position of the current round."""
         slot = self._swaps.get(position)
         return (self._start + self._step * position) % self._size if slot is None else slot
 
     def _row_in(self, slot: int) -> Entry | None:
-        """Return the entry in a slot, or None if the slot is empty."""
         base = self._base.entries
         if slot >= len(base):
             entry = self._order[slot - len(base)]

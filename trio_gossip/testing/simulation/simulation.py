@@ -516,7 +516,6 @@ class Simulation:
     def _submit_command(
         self, process: Process, method: Callable[..., list[Output]], *arguments: object
     ) -> int:
-        """Submit a command that completes later, and return the token that identifies it."""
         process.tokens += 1
         token = process.tokens
         self._runtime.give(process, partial(method, token=token), *arguments)

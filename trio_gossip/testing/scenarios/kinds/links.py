@@ -31,7 +31,6 @@ STREAMS: Final = Theme(amount=(0.0, 1.0), amounts=(0.1, 1.0), durations=(5.0, 40
 
 
 def _layer(field: str) -> Callable[[ScenarioStage, Step], Undo]:
-    """Return an ``act`` that applies the step's amount to the fault ``field`` of all links."""
     return lambda stage, step: stage.layers.add(**{field: step.amount})
 
 

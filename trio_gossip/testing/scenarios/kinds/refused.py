@@ -129,7 +129,6 @@ def _open_stream(
 
 
 def _fake_records(rng: random.Random, count: int) -> list[Record]:
-    """Return alive records for ``count`` members that never existed."""
     first = rng.getrandbits(32)
     return [
         Record(
