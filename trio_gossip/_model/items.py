@@ -29,7 +29,6 @@ class KeyedItem:
     value: Any
 
     def _in_map(self, name: str) -> Self:
-        """Mark a new item as one of an expiring map, and return it."""
         object.__setattr__(self, "_map", name)
         return self
 

@@ -153,7 +153,6 @@ def filter_warning(wanted: Mapping[str, object] | str | None) -> str | None:
 
 @lru_cache(maxsize=LOOKUPS_CACHED)
 def _look_up(meta: bytes, name: str) -> str | None:
-    """Return the value of one tag, or None if ``meta`` lacks it."""
     return unpack_tags(meta).get(name)
 
 

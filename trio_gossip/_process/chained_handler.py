@@ -133,7 +133,6 @@ def _find_handler_code(interrupted: FrameType | None) -> CodeType | None:
 
 
 def _is_handling_system_exit() -> bool:
-    """Return whether this thread is in cleanup code that :func:`sys.exit` has led to."""
     error = sys.exception()
     while error is not None and not isinstance(error, SystemExit):
         error = error.__context__  # the cleanup may be handling an error of its own

@@ -109,7 +109,6 @@ def _running_work_items() -> Iterator[object]:
 
 
 def _is_any_worker_busy(workers: Container[threading.Thread]) -> bool:
-    """Return whether a thread of an executor may be running a call."""
     top_frames = _top_frames()
     for thread in threading.enumerate():
         if thread not in workers:
@@ -119,7 +118,6 @@ def _is_any_worker_busy(workers: Container[threading.Thread]) -> bool:
 
 
 def _top_frames() -> dict[int, FrameType]:
-    """Return the frame that each thread is running, by the thread's identifier."""
     # Only CPython promises this function. Without it, no frames are known.
     return getattr(sys, "_current_frames", dict[int, Any])()
 

@@ -261,7 +261,6 @@ class _Handler:
 
     @property
     def was_called(self) -> bool:
-        """Return whether SIGTERM has arrived."""
         return self._called_at < math.inf
 
     def install(self, loop: AbstractEventLoop | None) -> None:
@@ -281,7 +280,6 @@ class _Handler:
                 signal.signal(signal.SIGTERM, signal.SIG_DFL)
 
     def has_members(self) -> bool:
-        """Return whether any member has not left yet."""
         notice_fork()
         return bool(self.blocks or self.threads)
 
@@ -405,7 +403,6 @@ class _Handler:
             signal.raise_signal(signal.SIGINT)  # an event loop sees only a real signal
 
     def cancel_next(self) -> None:
-        """Cancel the newest remaining block."""
         if self.blocks:
             self.blocks[-1].opening.cancel()
             self.blocks[-1].scope.cancel()
@@ -462,7 +459,6 @@ class _Handler:
 
 
 def _is_known_to_interrupt(sigint_handler: object) -> bool:
-    """Return whether a SIGINT handler is that of Python, asyncio or trio."""
     function = getattr(sigint_handler, "func", sigint_handler)  # asyncio's is a partial
     return getattr(function, "__module__", "") in _INTERRUPTING
 
@@ -497,7 +493,6 @@ def _is_interrupt(error: BaseException | None) -> bool:
 
 
 def _end() -> NoReturn:
-    """Terminate the process by SIGTERM's default action."""
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     signal.raise_signal(signal.SIGTERM)
     os._exit(128 + signal.SIGTERM)  # the kernel does not kill a container's PID 1

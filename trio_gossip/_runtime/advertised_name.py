@@ -133,7 +133,6 @@ class AdvertisedName:
         return self._failed_checks >= _FAILED_CHECKS and self._counts_as_failed
 
     async def _look_up(self) -> list[Address]:
-        """Return the name's usable addresses, or none if the lookup fails."""
         found: list[Address] = []
         with trio.move_on_after(ANSWER_SECONDS), suppress(OSError):
             found = await resolve(self._driver.transport, self._name)
@@ -220,7 +219,6 @@ class AdvertisedName:
         return None
 
     def _is_own(self, address: Address) -> bool:
-        """Return whether this member listens on the host of an address."""
         locator = self._driver.transport.locator
         if locator is None:  # a custom transport tells only one of its addresses
             return address.host == self._host_towards_peers()

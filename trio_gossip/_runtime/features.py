@@ -367,7 +367,6 @@ class Features:
             feature.dialled(address)
 
     async def _serve(self, opened: HandOver, stream: trio.abc.Stream) -> None:
-        """Pass a stream that the engine has handed over to its feature."""
         if opened.service == TOPICS_SERVICE:
             await self.topics.serve(opened.source, opened.payload, stream)
         elif opened.service == EXPIRING_SERVICE:

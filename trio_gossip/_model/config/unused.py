@@ -89,7 +89,6 @@ def describe_unused(config: Config) -> list[str]:
 
 
 def _profile(profile: str, wire: str) -> dict[str, Any]:
-    """Return the values of a profile."""
     try:
         return attrs.asdict(getattr(Config, profile)(name="-", wire=wire), recurse=False)
     except ConfigError:  # the profile needs further changes for this wire format

@@ -89,7 +89,6 @@ def preferred(
 
 
 def _best(client: RpcClient, names: list[str], handler: str) -> str:
-    """Return the candidate that should get the call."""
     trouble_of = partial(_trouble, client, handler, trio.current_time())
     # In a large group, a good and idle member among the first names wins, so that a caller need
     # not connect to all. Each caller has other names first. In a small group, these names
@@ -128,7 +127,6 @@ def _first_in_rank(
 
 
 def _trouble(client: RpcClient, handler: str, now: float, member: str) -> tuple[bool, bool]:
-    """Return whether a member is not ready, and whether it is avoided."""
     return client.is_unready(member), _is_avoided(client, handler, now, member)
 
 

@@ -220,7 +220,6 @@ class WaitingOwnerRouter(OwnerRouter):
             await trio.sleep(RETRY_SECONDS)
 
     def _is_still_owner(self, owner: str) -> bool:
-        """Return whether ``owner`` is still the first choice."""
         # A member that has gone may come back under its name, and then its refusal does not hold.
         ranked = self._owners(len(self._skipped) + 2)
         for name in self._skipped.keys() - ranked:

@@ -25,7 +25,6 @@ _SCHEMA: Final = """
 
 
 def _exists(database: Connection) -> bool:
-    """Return whether the file has the table, which its first save creates."""
     return bool(database.execute("SELECT 1 FROM sqlite_master WHERE name = 'snapshots'").fetchall())
 
 
