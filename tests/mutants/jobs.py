@@ -3,7 +3,7 @@
 import math
 
 from tests.mutants.catalogue import mutant
-from trio_gossip.services._jobs.board import Board
+from trio_gossip.services._jobs.election import Election
 from trio_gossip.services._jobs.peer_counts import PeerCounts
 from trio_gossip.services._jobs.periodic import PeriodicDuty
 from trio_gossip.services._jobs.tables import Tables
@@ -13,7 +13,7 @@ from trio_gossip.services._jobs.tables import Tables
 def a_job_starts_before_its_claim_is_acknowledged(patch):
     """Start a job right after claiming it, so that two concurrent claimants both run it."""
 
-    patch.returns(Board, "_holder_behind", None)
+    patch.returns(Election, "_holder_behind", None)
 
 
 @mutant("slip: the record of a period is written, but not waited for")
@@ -50,7 +50,7 @@ def a_lease_never_expires(patch):
     def lease_start(original, self, job):
         return math.inf if job.is_running else original(self, job)
 
-    patch.wrap(Board, "_lease_start", lease_start)
+    patch.wrap(Election, "_lease_start", lease_start)
 
 
 @mutant("slip: the wall clocks of all hosts are assumed to agree")

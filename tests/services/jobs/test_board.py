@@ -12,6 +12,7 @@ from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._model.members import MemberState
 from trio_gossip._model.tags import pack_tags
 from trio_gossip.services._jobs import board as board_module
+from trio_gossip.services._jobs.election import LEASE_HOLD
 from trio_gossip.services._jobs.job import JobSpec
 from trio_gossip.services._jobs.listener import BoardListener
 from trio_gossip.services._jobs.record import JobRecord, RunOutcome
@@ -254,7 +255,7 @@ def test_the_lease_of_a_failed_runner_is_honoured_until_it_has_expired():
     world.now += lease
     world.exchange()
     assert world.runners(LEASED.key) == []
-    world.now += (board_module.LEASE_HOLD - 1) * lease
+    world.now += (LEASE_HOLD - 1) * lease
     world.exchange()
     assert len(world.runners(LEASED.key)) == 1
 

@@ -20,7 +20,8 @@ from tests.services.jobs.ranked import (
     Ranked,
 )
 from trio_gossip._model.addresses import Address
-from trio_gossip.services._jobs.board import LEASE_HOLD, START_SECONDS
+from trio_gossip.services._jobs.board import START_SECONDS
+from trio_gossip.services._jobs.election import LEASE_HOLD
 from trio_gossip.services._jobs.job import JobSpec
 from trio_gossip.services._jobs.record import JobRecord, Mark
 from trio_gossip.services._jobs.stalls import POLL_SECONDS

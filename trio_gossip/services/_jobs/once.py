@@ -109,7 +109,7 @@ class OnceDuty(Duty):
     def advance(self, now: float) -> float:
         """Take the next step towards a success, or end the call; see :class:`Duty`."""
         job = self.job
-        # A revoked runner stops waiting, as its record is never confirmed (see Board._supervise).
+        # A revoked runner stops waiting, as its record is not confirmed (see Election._supervise).
         if self._has_turn and job.recorded and not job.is_revoked:
             return math.inf  # the attempt or the success has not been acknowledged yet
         if self._record.is_done:
