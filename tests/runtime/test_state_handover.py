@@ -84,7 +84,9 @@ async def test_a_handover_continues_after_the_rate_limit_has_interrupted_it(
 async def test_a_refusal_at_the_rate_limit_gives_no_status(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
         driver = driver_of(a)
-        driver_of(b).features.state._rate_limiter.charge("a", gossip_network.now, records=10**9)
+        driver_of(b).features.state._responder._rate_limiter.charge(
+            "a", gossip_network.now, records=10**9
+        )
         assert not await driver.command(driver.engine.call_service, STATE_SERVICE, StateAsk("b"))
 
 

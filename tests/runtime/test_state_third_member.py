@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from trio_gossip.services._state.service import REGOSSIP_MAX
+from trio_gossip.services._state.spreading import REGOSSIP_MAX
 
 TOMBSTONES = 4 * REGOSSIP_MAX
 

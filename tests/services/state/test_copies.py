@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from tests.services.state.world import StateWorld
-from trio_gossip.services._state import plane, service
+from trio_gossip.services._state import plane, service, spreading
 from trio_gossip.testing import GossipNetwork
 
 
@@ -59,7 +59,7 @@ def test_a_copy_of_a_record_that_was_dropped_is_stored_again(scope):
 
 
 def test_only_the_latest_gossiped_records_are_remembered(monkeypatch, scope):
-    monkeypatch.setattr(service, "GOSSIPED_MAX", 2)
+    monkeypatch.setattr(spreading, "GOSSIPED_MAX", 2)
     world = StateWorld()
     for key in "xyz":
         world.write("a", key, b"1", scope)

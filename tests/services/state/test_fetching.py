@@ -15,7 +15,7 @@ from trio_gossip.engine._fetching import (
 )
 from trio_gossip.services._state import rate_limit as state_allowance
 from trio_gossip.services._state.records import Record, Scope
-from trio_gossip.services._state.service import FETCHES_EACH_MAX, FETCHES_MAX
+from trio_gossip.services._state.spreading import FETCHES_EACH_MAX, FETCHES_MAX
 from trio_gossip.services._state.wire import Announced, encode_announced, encode_update
 
 LONG = b"x" * 60_000
@@ -48,7 +48,7 @@ def test_a_large_record_is_announced_fetched_and_then_reannounced(scope):
     assert world.settle() == 1
     assert [world.get(name, "k", scope=scope) for name in "abc"] == [LONG] * 3
     assert world.plane("a", scope).digest == world.plane("c", scope).digest
-    assert not len(world.services["b"]._fetches)
+    assert not len(world.services["b"]._spreader._fetches)
     assert world.hosts["b"].deadline == math.inf
 
 
@@ -119,7 +119,7 @@ def test_a_source_that_sends_a_wrong_response_is_not_retried(wrong):
     world.letters.popleft().answered(responses[wrong])
     assert world.hosts["b"].counters["state_fetch_lost"] == 1
     assert world.get("b", "k") is None
-    assert not len(world.services["b"]._fetches)
+    assert not len(world.services["b"]._spreader._fetches)
     announce(world, "a", version=1)
     world.settle()
     assert world.get("b", "k") == LONG, "a new announcement must restart the fetch"
@@ -149,7 +149,7 @@ def test_an_older_announcement_does_not_start_a_second_fetch():
     world = StateWorld("abc")
     for version in (3, 2):
         announce(world, "a", version=version)
-    assert len(world.letters) == len(world.services["b"]._fetches) == 1
+    assert len(world.letters) == len(world.services["b"]._spreader._fetches) == 1
 
 
 def test_a_fetch_is_not_retried_once_the_record_arrives_by_gossip():
@@ -161,7 +161,7 @@ def test_a_fetch_is_not_retried_once_the_record_arrives_by_gossip():
     world.now += FETCH_SECONDS
     world.services["b"].handle_timeout()
     assert [request.target for request in world.letters] == ["a"]
-    assert not len(world.services["b"]._fetches)
+    assert not len(world.services["b"]._spreader._fetches)
     world.settle()
     assert world.hosts["b"].counters["state_fetched"] == 1, "the fetch in flight must complete"
 
@@ -201,7 +201,7 @@ def test_in_flight_fetches_are_limited_per_source_and_in_total():
     assert {targets.count(source) for source in targets} == {FETCHES_EACH_MAX}
     count = world.settle()
     assert count == 6 * (FETCHES_EACH_MAX + 1), "the queued fetches must also run"
-    assert not world.services["b"]._in_flight
+    assert not world.services["b"]._spreader._in_flight
 
 
 @pytest.mark.long
@@ -212,7 +212,7 @@ def test_pending_fetches_are_limited_per_source_and_in_total():
         for number in range(WANTED_EACH_MAX + 1):
             version = 1 + 100 * (ord(source) - 90) + number
             announce(world, source, key=f"{source}{number}", version=version)
-        assert len(world.services["b"]._fetches) <= WANTED_MAX
+        assert len(world.services["b"]._spreader._fetches) <= WANTED_MAX
     assert world.hosts["b"].counters["state_not_fetched"] == 6 * 65 - WANTED_MAX
     announce(world, "c", key="d0", version=1 + 100 * (ord("d") - 90))
     assert world.hosts["b"].counters["state_not_fetched"] == 6 * 65 - WANTED_MAX

@@ -1,6 +1,8 @@
 """Replicated key-value state: eventually consistent, and the last writer wins.
 
-``docs/internals/state_replication.md`` has the rules. ``catch_up.py`` decides whether a member
+``docs/internals/state_replication.md`` has the rules. ``service.py`` joins the parts:
+``spreading.py`` gossips records and fetches long ones, ``responder.py`` answers requests, and
+``clocks.py`` stamps writes and deals with wrong clocks. ``catch_up.py`` decides whether a member
 lacks the state, with ``ages.py``, ``holders.py``, ``newcomer.py`` and ``unread.py``.
 ``lineage.py`` warns of old and foreign stores. For ``confirm``,
 ``journal.py`` lists the local writes, ``receipts.py`` asks the peers for them, and ``debtor.py``
