@@ -56,7 +56,6 @@ Diagnostics and warnings
     * ``loop_lag.py``: the scheduling delay of trio's tasks.
     * ``watchdog.py``: watches the event loop of an asyncio program.
     * ``exposure.py``: warns of a reachable address without encryption.
-    * ``low_memory.py``: warns of a container that is nearly full.
     * ``wildcards.py``: warns of a name that looks like a pattern.
 Hooks
     * ``tracing.py``: the tracer of calls and jobs. ``trio_gossip/tracing.py`` installs it, and no

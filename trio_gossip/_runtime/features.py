@@ -28,7 +28,6 @@ from trio_gossip._runtime.jobs.ownership import Ownership
 from trio_gossip._runtime.jobs.runners import Runners
 from trio_gossip._runtime.journal import Journal
 from trio_gossip._runtime.key_gate import KeyGate
-from trio_gossip._runtime.low_memory import LowMemoryWarning
 from trio_gossip._runtime.messages.broadcasts import DrainBroadcasts
 from trio_gossip._runtime.messages.posting import PostedMessages
 from trio_gossip._runtime.messages.receiver import MessageReceiver, is_marked
@@ -169,7 +168,6 @@ class Features:
         hints = Hints(lambda key, count: self.ownership.ranking(None).owners(key, count))
         self.topics = Topics(host, self.draining, hints)
         self.presence = LocalPresence(host, hints)
-        self.low_memory = LowMemoryWarning(host, wall, self.state, self.expiring, self.topics)
 
         unread = UnreadMessages(host, startup=self.rpc_server)
         self.subscriptions = Subscriptions(host, unread, patience=config.stream_timeout / 2)

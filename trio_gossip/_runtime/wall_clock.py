@@ -40,12 +40,10 @@ class WallClock:
 
     Attributes:
         read: Returns the Unix time in seconds.
-        is_real: Whether this is the system's clock, and not that of a simulation.
     """
 
     def __init__(self) -> None:
         self.read = _wall_clock()
-        self.is_real = self.read is real_clock.wall
         self._ahead = self.read() - trio.current_time()
         """Seconds by which the wall clock is ahead of trio's. Only setting it changes that much."""
         self._is_set = False
