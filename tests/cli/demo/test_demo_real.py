@@ -12,8 +12,7 @@ import pytest
 import trio
 
 from tests.cli.processes import ANY_PORT, PATIENCE, agent, environment, run_to_end, running
-from trio_gossip.cli.demo.demo import Children, EventReorderBuffer
-from trio_gossip.cli.demo.phases import ENDED
+from trio_gossip.cli.demo.demo import ENDED, Children, Lines
 
 pytestmark = pytest.mark.sockets
 
@@ -58,7 +57,7 @@ async def test_a_deliberate_kill_is_not_reported_as_an_agent_exit():
 
 @pytest.mark.long
 async def test_the_agents_stay_apart_from_the_other_members_of_their_user(monkeypatch, tmp_path):
-    lines = EventReorderBuffer()
+    lines = Lines()
     async with agent("mine", "--no-control") as (mine, address), trio.open_nursery() as nursery:
         with monkeypatch.context() as patch:
             patch.setenv("TRIO_GOSSIP_JOIN", address)
@@ -66,7 +65,7 @@ async def test_the_agents_stay_apart_from_the_other_members_of_their_user(monkey
             children = Children(nursery, "local", lines.add)
             await children.start("node-1")
         with trio.fail_after(PATIENCE):
-            started = (await lines.receive()).event
+            started = (await lines.arrived.receive()).event
         assert not started.get("control")
         async with running("agent", "--bind", ANY_PORT, "--join", started["address"]) as stray:
             assert await stray.end() == 2
@@ -79,13 +78,13 @@ async def test_the_agents_stay_apart_from_the_other_members_of_their_user(monkey
 
 STARTS_ONE_AND_DIES = """
 import os, signal, trio
-from trio_gossip.cli.demo.demo import Children, EventReorderBuffer
+from trio_gossip.cli.demo.demo import Children, Lines
 
 async def main():
-    lines = EventReorderBuffer()
+    lines = Lines()
     async with trio.open_nursery() as nursery:
         await Children(nursery, "lan", lines.add).start("lonely")
-        print((await lines.receive()).event["pid"], flush=True)
+        print((await lines.arrived.receive()).event["pid"], flush=True)
         os.kill(os.getpid(), signal.SIGKILL)
 
 trio.run(main)
