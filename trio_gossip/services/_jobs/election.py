@@ -228,9 +228,8 @@ class Election:
         """Return whether this member would start a job, or keep running it."""
         if not job.calls:  # there is no function to run
             return False
-        if (
-            not self._readiness.is_open
-        ):  # this member is leaving or was refused, and hands its jobs over
+        # A member that is leaving or was refused hands its jobs over.
+        if not self._readiness.is_open:
             return False
         if job.offer is Offer.PASSED:  # an offer would keep lower-ranked members from their turn
             return False
