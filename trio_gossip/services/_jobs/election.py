@@ -219,7 +219,6 @@ class Election:
             job.end_pass()
 
     def _offers(self, job: Job) -> bool:
-        """Return whether the local entry of a job is to carry an offer."""
         # The offer of a job that has returned stays, or each other member would run it in turn.
         is_offered = job.is_done or self._is_willing(job)
         return is_offered and matches(self._readiness.meta, job.spec.tag)
@@ -383,13 +382,11 @@ class Election:
         return None
 
     def _member_behind(self, version: int) -> Peer | None:
-        """Return a peer that has not acknowledged a version, or None if all have."""
         if self._slowest is not None and self._slowest.receipt.seen < version:
             return self._slowest
         return None
 
     def _holder_behind(self, job: Job, version: int) -> Peer | None:
-        """Return a peer that has the job and has not acknowledged a version, or None."""
         for peer in reversed(self._rivals.rows(job)):  # the last tends to respond last
             if peer.receipt.seen < version:
                 return peer

@@ -141,7 +141,6 @@ class OnceDuty(Duty):
         return until_limit
 
     def _seconds_until_limit(self, now: float) -> float:
-        """Return the seconds after which the call's timeout has to be checked again."""
         if self.spec.timeout and not self.job.first_token:
             # Once the timeout has passed, look for an obstacle every second.
             return max(self.job.since + self.spec.timeout - now, 1.0)

@@ -145,7 +145,6 @@ def held_until(record: JobRecord, schedule: Schedule) -> int:
 def _step_for_new_schedule(
     record: JobRecord, spec: JobSpec, now: int, offered_at: int | None
 ) -> ScheduleStep:
-    """Return the first step with a schedule that differs from the record's."""
     old_due = record.mark.due
     assert spec.schedule is not None, "the job is periodic"
     owed = first_owed(record, spec.schedule)
