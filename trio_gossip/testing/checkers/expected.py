@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
-from trio_gossip.testing.checkers.inside import active_count_of, context_of, uses_evidence_detector
+from trio_gossip.testing.checkers.inside import context_of, uses_evidence_detector
 
 if TYPE_CHECKING:
     from trio_gossip._model.config.settings import Config
@@ -237,4 +237,4 @@ class ProbePace:
         """Return the highest number of active members that a process has had, now or at any
         step.
         """
-        return max(self._of(process).peak, active_count_of(process))
+        return max(self._of(process).peak, process.engine.active)

@@ -12,6 +12,7 @@ import attrs
 
 from trio_gossip.testing.checkers.base import Findings, Violation
 from trio_gossip.testing.checkers.catalogue import ALL, attach
+from trio_gossip.testing.checkers.convergence import views_of
 from trio_gossip.testing.scenarios.kind import Excused
 from trio_gossip.testing.scenarios.kinds import KINDS
 from trio_gossip.testing.scenarios.kinds.hostile import NEED_PACKETS
@@ -40,9 +41,6 @@ SEEDS: Final = 3
 
 PATIENCE_STEP: Final = 5.0
 """Seconds between checks of whether a split cluster has converged again."""
-
-VIEWS_SHOWN: Final = 4
-"""Maximum number of members whose wrong views an ``agreement`` violation describes."""
 
 _POLL_SECONDS: Final = 0.25
 _TRACEBACK_LINES: Final = 6
@@ -246,7 +244,7 @@ class Playing:
             if self._agree_within(self.scenario.patience(), PATIENCE_STEP):
                 simulation.run(REST_SECONDS)
             else:
-                self.report.add(simulation.now, "agreement", self._views())
+                self.report.add(simulation.now, "agreement", views_of(simulation))
         self.checkers.finish()
 
     def _agree_within(self, seconds: float, every: float) -> bool:
@@ -259,22 +257,6 @@ class Playing:
                 return False
             self.simulation.run(every)
         return True
-
-    def _views(self) -> str:
-        processes = self.simulation.processes
-        running = set(processes)
-        views: list[str] = []
-        for name, process in processes.items():
-            seen = process.active_names()
-            if seen != running:
-                less = sorted(running - seen)
-                more = sorted(seen - running)
-                views.append(
-                    f"{name} lacks {','.join(less) or '-'} and has extra {','.join(more) or '-'}"
-                )
-        return (
-            "; ".join(views[:VIEWS_SHOWN]) or "all see the same members, but in different versions"
-        )
 
 
 def _sealing(seed: int) -> Sealing:
