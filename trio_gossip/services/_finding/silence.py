@@ -49,7 +49,6 @@ def _phrase(seed: str, targets: Sequence[Address]) -> str:
 
 
 def _phrases(pairs: Iterable[tuple[str, Address | None]]) -> list[str]:
-    """Return one phrase for each seed among pairs of a seed and a target."""
     targets_by_seed: dict[str, list[Address]] = {}
     for seed, target in pairs:
         targets = targets_by_seed.setdefault(seed, [])

@@ -116,7 +116,6 @@ class Hints(Service):
         self._introduction_budget = TokenBucket(INTRODUCTION_RATE, INTRODUCTION_RATE)
 
     def attach(self, host: Host) -> None:
-        """Bind the service to its engine."""
         self._host = host
 
     @property

@@ -27,7 +27,6 @@ class Rooms:
         self._changed = changed
 
     def list(self, room: str) -> tuple[Present, ...]:
-        """Return the entries of a room."""
         return tuple(self._rooms.get(room, ()))
 
     def members(self, room: str, most: int) -> dict[str, None] | None:
@@ -40,12 +39,10 @@ class Rooms:
         return found
 
     def add(self, member: str, row: EntryRow) -> None:
-        """Add an entry."""
         insort(self._rooms.setdefault(row.room, []), Present(row.who, member, row.value))
         self._changed(row.room)
 
     def remove(self, member: str, row: EntryRow) -> None:
-        """Remove an entry that was added."""
         entries = self._rooms[row.room]
         del entries[bisect_left(entries, Present(row.who, member, row.value))]
         if not entries:

@@ -209,7 +209,6 @@ class Lease:
         self._place_peers()
 
     def set_peers(self, peers: Sequence[Member]) -> None:
-        """Record the other active members."""
         self._peers = peers
         self._place_peers()
 
@@ -340,7 +339,6 @@ class Lease:
     # -- pings and lookups ----------------------------------------------------------------
 
     def _ping_at(self, machine: Machine, contact: _Contact) -> float:
-        """Return when a machine has to be pinged next."""
         # This member votes for its own host. It needs a neighbour only as a witness.
         needs_no_ack = machine.is_own and self.phase is LeasePhase.HELD
         if needs_no_ack or not contact.peers:

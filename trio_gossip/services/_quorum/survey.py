@@ -72,7 +72,6 @@ class Survey(Service):
         """The active peers that have each kind of mistake; for ``LOOPBACK``, the entries."""
 
     def attach(self, host: Host) -> None:
-        """Bind the service to its engine."""
         self._host = host
 
     def counted(self, name: str, is_active: bool) -> None:
@@ -84,7 +83,6 @@ class Survey(Service):
             self._host.set_deadline(self._host.now + SURVEY_SECONDS)
 
     def forget(self, name: str) -> None:
-        """Discard a peer's response."""
         self._processes.pop(name, None)
 
     def handle_timeout(self) -> None:

@@ -53,7 +53,6 @@ def digest_of(entries: Sequence[str]) -> bytes:
 
 
 def encode(message: Message) -> bytes:
-    """Return the payload of a message."""
     return _LAYOUT.pack(message.kind, message.life, *message.settings)
 
 

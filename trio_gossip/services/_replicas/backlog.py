@@ -37,7 +37,6 @@ class Backlog:
 
     @property
     def is_full(self) -> bool:
-        """Return whether a new payload would be dropped."""
         return len(self._order) >= BACKLOG_ITEMS_MAX or self._size >= BACKLOG_BYTES_MAX
 
     def add(self, payload: bytes) -> bool:

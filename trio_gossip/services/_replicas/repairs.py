@@ -93,7 +93,6 @@ class Repairs:
 
     @property
     def due_at(self) -> float:
-        """Return the time of the next exchange."""
         return min(self._repair_at, self._periodic_at, *self._pull_at.values())
 
     def take(self, ranked: Sequence[str], now: float) -> DueExchange:

@@ -150,7 +150,6 @@ class Saving:
 
     @property
     def has_untried(self) -> bool:
-        """Return whether the file has a snapshot to read."""
         return not self.tried.issuperset(self.listing.savers)
 
     @property

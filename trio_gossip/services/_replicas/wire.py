@@ -79,7 +79,6 @@ def digest_of(snapshot: bytes) -> bytes:
 
 
 def encode(kind: Verb | Status, body: bytes = b"") -> bytes:
-    """Encode a request or a response."""
     first_byte: bytes = kind.value
     return first_byte + body
 

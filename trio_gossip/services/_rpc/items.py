@@ -50,7 +50,6 @@ class _End(ABC):
         self._wake()
 
     def close(self) -> None:
-        """Record that the call has ended."""
         self.is_closed = True
         self._wake()
 

@@ -245,7 +245,6 @@ class _Ring:
         )
 
     def total(self) -> _Bucket:
-        """Return the sum of all calls so far."""
         return _sum_of([self._before_newest, self.newest])
 
     def history(self, now: float) -> list[_Bucket]:

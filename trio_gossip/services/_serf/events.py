@@ -38,7 +38,6 @@ class Events:
         self._host: Host  # set by `attach`
 
     def attach(self, host: Host) -> None:
-        """Bind to the engine."""
         self._host = host
 
     def announce(self, command: Announce) -> None:

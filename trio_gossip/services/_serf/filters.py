@@ -48,7 +48,6 @@ def _selects(data: bytes, name: str, tags: Mapping[str, str], budget: Budget) ->
 
 
 def _names(data: bytes) -> Iterator[object]:
-    """Yield the names in an encoded array."""
     reader = unpacker(MESSAGE_BYTES_MAX)
     reader.feed(data)
     try:

@@ -67,7 +67,6 @@ class SerfKeys(Service):
             serf.queries.internal[name] = partial(self._answer, operation)
 
     def attach(self, host: Host) -> None:
-        """Bind the service to its engine."""
         self._host = host
 
     def answer_untrusted(self, payload: bytes, source: str) -> bytes:

@@ -155,7 +155,6 @@ class Queries:
         """Handlers of Serf's internal queries, by query name without the prefix."""
 
     def attach(self, host: Host) -> None:
-        """Bind to the engine."""
         self._host = host
 
     # -- sending queries ----------------------------------------------------------------
@@ -225,7 +224,6 @@ class Queries:
         return [*self._split(command, names[:half]), *self._split(command, names[half:])]
 
     def abandon(self, token: int) -> None:
-        """Cancel the query with this token."""
         for pending in dict.fromkeys(self._pending.values()):
             if pending.token == token:
                 self._forget(pending)
@@ -264,7 +262,6 @@ class Queries:
         return min((pending.until for pending in self._pending.values()), default=math.inf)
 
     def expire(self) -> None:
-        """End the queries that have timed out."""
         now = self._host.now + MOMENT
         # A query is listed once for each part. A set would make simulations non-deterministic.
         for pending in dict.fromkeys(self._pending.values()):

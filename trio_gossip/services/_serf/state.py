@@ -141,11 +141,9 @@ class _StateReader:
         self._at = 1
 
     def value(self) -> object:
-        """Read one whole value."""
         return self._read(self._unpacker.unpack)
 
     def skip(self) -> None:
-        """Pass over one whole value."""
         self._read(self._unpacker.skip)
 
     def field_count(self) -> int:
@@ -157,7 +155,6 @@ class _StateReader:
         return self._length(self._unpacker.read_map_header)
 
     def array_length(self) -> int:
-        """Read the header of an array, and return the number of its items."""
         return self._length(self._unpacker.read_array_header)
 
     def _read(self, read: Callable[[], Value]) -> Value:

@@ -158,7 +158,6 @@ def write_intent(intent: Intent) -> bytes:
 
 
 def write_event(event: UserEvent) -> bytes:
-    """Encode a user event."""
     return write_map(
         EVENT, CC=event.coalesces, LTime=event.time, Name=event.name, Payload=event.payload
     )
@@ -201,18 +200,15 @@ def write_relayed(address: Address, name: str, message: bytes) -> bytes:
 
 
 def time_of(found: RawMap) -> int:
-    """Return the Lamport time in a decoded map."""
     return fields.number(found, b"LTime", TIME_MAX)
 
 
 def intent_of(found: RawMap, *, leaves: bool = False) -> Intent:
-    """Build an intent from a decoded map."""
     prune = found.get(b"Prune") is True
     return Intent(time_of(found), fields.member(found, b"Node"), leaves, prune)
 
 
 def event_of(found: RawMap) -> UserEvent:
-    """Build a user event from a decoded map."""
     name = fields.text(found, b"Name", TEXT_BYTES_MAX)
     payload = fields.data(found, b"Payload")
     return UserEvent(time_of(found), name, payload, found.get(b"CC") is True)

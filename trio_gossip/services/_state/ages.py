@@ -88,7 +88,6 @@ class Fellows:
             self._names.put(peer, None, FELLOWS_MAX)
 
     def discard(self, name: str) -> None:
-        """Forget a member that has gone."""
         self._names.pop(name, None)
 
     def tell(self, status: PeerStatus, *, but: str = "") -> None:

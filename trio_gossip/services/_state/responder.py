@@ -101,7 +101,6 @@ class Responder:
         return response
 
     def _serve_fetch(self, fetch: Announced) -> bytes:
-        """Return the encoded record that a peer requests after its announcement."""
         record = self._replicas[fetch.scope].slots.get(fetch.slot)
         if record is None or record.dot != fetch.dot:
             raise RequestRefusedError("this record is not held here")

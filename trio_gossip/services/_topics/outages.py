@@ -57,7 +57,6 @@ class _Streak:
     bursts: int = 1
 
     def extend(self, sender: str, now: float) -> None:
-        """Add a gap."""
         self.latest_at = now
         if now - self.burst_began_at >= BURST_SECONDS:
             self.burst_began_at = now
