@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import sys
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -11,6 +12,7 @@ import click
 from trio_gossip._bootstrap.options.option import normalized
 from trio_gossip._bootstrap.options.table import OPTIONS
 from trio_gossip._model.config.settings import PROFILES
+from trio_gossip._util.text import BadInputError
 from trio_gossip._util.variables import check_filled_in
 
 if TYPE_CHECKING:
@@ -46,6 +48,17 @@ class Parsed(click.types.StringParamType):
             return self._parse(value)
         except ValueError as error:
             raise click.BadParameter(str(error)) from None
+
+
+def read_value(text: str, bytes_max: int, noun: str = "value") -> bytes:
+    """Return an argument as bytes, or the contents of standard input if it is ``-``."""
+    if text == "-":
+        data = sys.stdin.buffer.read(bytes_max + 1)
+    else:
+        data = text.encode(errors="surrogateescape")
+    if len(data) > bytes_max:
+        raise BadInputError(f"the {noun} exceeds {bytes_max} bytes")
+    return data
 
 
 def _parse(option: Option, text: str) -> Any:

@@ -11,10 +11,7 @@ import click
 from trio_gossip._bootstrap.options.environment import read_variable
 from trio_gossip._bootstrap.options.table import BY_NAME
 from trio_gossip._control.discovery import find
-from trio_gossip.cli.control.client import (
-    NAME_SECONDS,
-    member_at,
-)
+from trio_gossip.cli.control.client import NAME_SECONDS, info_at, part_of
 
 
 def control_options(
@@ -28,7 +25,7 @@ def control_options(
             if isinstance(variable, str):  # a boolean is meant for the member
                 given = variable
         until = time.monotonic() + NAME_SECONDS
-        return find(given, lambda path: member_at(path, until).get("name"), choose)
+        return find(given, lambda path: part_of(info_at(path, until), "member").get("name"), choose)
 
     where = "Name or control socket of a local agent or program, if there is a choice."
     for add in (

@@ -13,20 +13,11 @@ from typing import Any, Final
 
 import click
 
-from trio_gossip._control.wire import (
-    ControlWireError,
-    Tree,
-    tree_from,
-)
+from trio_gossip._control.wire import ControlWireError, Tree, tree_from
 from trio_gossip._model.in_parts import gather, json_pieces
 from trio_gossip._runtime.wildcards import NameKind, wildcard_warning
 from trio_gossip._util.text import BadInputError, visible
-from trio_gossip.cli.control.client import (
-    ControlResponse,
-    ask,
-    iter_rows,
-    part_of,
-)
+from trio_gossip.cli.control.client import ControlResponse, ask, iter_rows, part_of
 from trio_gossip.cli.printing import value_pieces
 
 _WIDTH_MIN: Final = 40
