@@ -259,7 +259,6 @@ def _check_rows(findings: Findings | None, *, checked: bool = True) -> Iterator[
 
 
 def _check_record(findings: Findings | None, *, checked: bool = True) -> dict[str, Any]:
-    """Return the contents of :func:`_check_rows` as JSON fields."""
     if findings is None:
         return {"checked": None, "nothing_to_check": None, "violations": None}
     counts = {name: count for name, count in sorted(findings.checked.items()) if count}
