@@ -175,19 +175,16 @@ class ClusterMachine(RuleBasedStateMachine):
         if self._playing is not None:
             violations = self._play.report.violations
             if violations:  # not an assert: pytest would append its explanation to the JSON
-                raise AssertionError(
-                    self._failure_text([str(violation) for violation in violations[:5]])
-                )
+                lines = [str(violation) for violation in violations[:5]]
+                raise AssertionError("\n".join([*lines, self._replay_text()]))
 
     def teardown(self) -> None:
         """Remove all faults, let the cluster converge, and check the invariants once more."""
         if self._playing is None or self._play.report.violations:
             return  # already reported
-        report = f"{SCENARIO_HEADING}\n{self.scenario.to_json()}"
-        if (
-            sys.exception() is not self._outer_exception
-        ):  # a rule or an invariant of a subclass has failed
-            note(report)
+        report = self._replay_text()
+        if sys.exception() is not self._outer_exception:
+            note(report)  # a rule or an invariant of a subclass has failed
             return
         self._play.settle()
         self.nothing_is_violated()
@@ -197,8 +194,8 @@ class ClusterMachine(RuleBasedStateMachine):
             note(report)
             raise
 
-    def _failure_text(self, violations: list[str]) -> str:
-        return "\n".join([*violations, SCENARIO_HEADING, self.scenario.to_json()])
+    def _replay_text(self) -> str:
+        return f"{SCENARIO_HEADING}\n{self.scenario.to_json()}"
 
 
 class _Forwarder(Observer):
