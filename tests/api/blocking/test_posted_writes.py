@@ -163,16 +163,21 @@ async def test_callers_that_confirm_together_keep_their_timeouts_and_cancellatio
         assert driver_of(a).features.confirmer._calls == 0
 
 
-def test_callers_that_confirm_together_count_towards_the_limit(monkeypatch, gossip_seed):
+@pytest.mark.parametrize(
+    "timeouts", [[None] * 4, [None, None, None, 60], [60, None, None, None], [60, 61, 62, 63]]
+)
+def test_callers_that_confirm_together_count_towards_the_limit(monkeypatch, gossip_seed, timeouts):
     monkeypatch.setattr(confirm, "CALLS_MAX", 3)
 
     @on_asyncio
     async def play(network):
         async with network.clusters("a", "b") as (a, _):
             a.shared.set("key", b"v")
-            tasks = await confirming(a, *[None] * 4)
+            tasks = await confirming(a, *timeouts)
             results = await asyncio.gather(*tasks, return_exceptions=True)
-            assert results.count(None) == 3
+            assert results[:3] == [None] * 3
+            assert isinstance(results[3], UnconfirmedError)
+            assert driver_of(a).features.confirmer._calls == 0
 
     play(gossip_seed)
 

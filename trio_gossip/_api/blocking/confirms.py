@@ -30,7 +30,7 @@ class _Group:
         self.timeout = timeout
         self.scope = trio.CancelScope()
         self.callers: dict[ThreadResult[None], None] = {}
-        """In the order of their calls. The member counts all but one as followers."""
+        """In the order of their calls. All count as followers, but for one once the task runs."""
 
 
 class SharedConfirms:
@@ -53,12 +53,13 @@ class SharedConfirms:
         return PendingCall(caller, cancel, caller.discard_error)
 
     def _add(self, caller: ThreadResult[None], timeout: float | None) -> None:
+        # Counted now, because tasks start in any order: a later call could take a group's place.
+        if not self._confirmer.try_add_follower():
+            caller.set_exception(self._confirmer.refuse_as_crowded())
+            return
         group = self._open
         if group is not None and group.timeout == timeout:
-            if self._confirmer.try_add_follower():
-                self._enter(group, caller)
-            else:  # a task of its own could start first, and take the place of the whole group
-                caller.set_exception(self._confirmer.refuse_as_crowded())
+            self._enter(group, caller)
             return
         group = _Group(timeout)
         self._open = group
@@ -77,6 +78,7 @@ class SharedConfirms:
 
     async def _confirm(self, group: _Group) -> None:
         self._close(group)
+        self._confirmer.remove_followers(1)  # this call takes the place, without a checkpoint
         await self._inside.confirm(group.timeout)
 
     def _withdraw(self, caller: ThreadResult[None]) -> None:
