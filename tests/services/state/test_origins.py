@@ -1,11 +1,12 @@
 """Which origin and horizon a member adopts, whom it tells, and which files and keys it reports."""
 
+from functools import partial
+
 import pytest
 
 from tests.services.state.scripted import ScriptedMember, record
 from tests.services.state.world import START_MS
 from trio_gossip._model.errors import PeerUnreachableError
-from trio_gossip.services._state.commands import StateStoreRead
 from trio_gossip.services._state.lineage import LEAD_SECONDS, NAMED_MAX, UPGRADE_MS, Saved
 from trio_gossip.services._state.origin import Origin
 from trio_gossip.services._state.plane import ignore_result
@@ -97,14 +98,14 @@ def test_a_late_file_yields_to_a_running_cluster_and_is_reported_unless_unused(
     origin, records, count
 ):
     member = with_file("b")
-    member.call(StateStoreRead(records, Saved(origin=origin)))
+    member.call(partial(member.state.store_read, records, Saved(origin=origin)))
     assert member.counters["store_foreign"] == count
     assert member.state.lineage.saved == Saved(1, OURS)
 
 
 def test_a_late_file_is_not_foreign_to_members_that_have_nothing_yet():
     member = with_file("b", origin=None, records=[])
-    member.call(StateStoreRead([KEY], Saved(origin=HIGH)))
+    member.call(partial(member.state.store_read, [KEY], Saved(origin=HIGH)))
     assert not member.remarks
     assert member.state.lineage.origin == HIGH
 
@@ -112,7 +113,7 @@ def test_a_late_file_is_not_foreign_to_members_that_have_nothing_yet():
 def test_peers_hear_the_origin_of_a_late_file_although_their_digests_are_equal():
     member = ScriptedMember("b")
     member.hear(KEY)
-    member.call(StateStoreRead([KEY], Saved(origin=OURS)))
+    member.call(partial(member.state.store_read, [KEY], Saved(origin=OURS)))
     member.state.handle_timeout()
     (request,) = member.world.letters
     lineage, _ = split_lineage_untrusted(request.payload)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from trio_gossip._model.errors import LocalProtocolError
@@ -10,7 +11,6 @@ from trio_gossip._runtime.host import Feature
 from trio_gossip._runtime.readiness import Hold
 from trio_gossip.codec._services import STATE_SERVICE
 from trio_gossip.services._state.catch_up import Lack
-from trio_gossip.services._state.commands import StateDoubt
 
 if TYPE_CHECKING:
     from trio_gossip._runtime.host import DriverHost
@@ -75,5 +75,6 @@ class StateHold(Feature):
         engine = self._host.engine
         has_state = host.config.wire == "native"
         if has_state and not engine.is_leaving:
+            command = partial(self._state.catch_up.on_writes_missed, witnesses)
             with suppress(LocalProtocolError):  # too many commands are in progress
-                host.submit(engine.call_service, STATE_SERVICE, StateDoubt(witnesses))
+                host.submit(engine.call_service, STATE_SERVICE, command)
