@@ -14,6 +14,8 @@ Each workaround can go by itself, and the module with the last:
   workers run their exit handlers.
 * OpenTelemetry: ``is_instrumentation_enabled`` is in the package for instrumentations, which a
   program need not have. The private key can go when the API package has such a function.
+* pydantic: given a changed copy of a model's schema, ``SchemaSerializer`` ignores it and reuses the
+  serializer of the model's class. The private argument can go when a public one turns that off.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ import socket
 import sys
 import threading
 from contextlib import AbstractContextManager, nullcontext
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
@@ -83,3 +85,15 @@ def is_tracing_suppressed() -> bool:
     context = sys.modules["opentelemetry.context"]  # only a tracer asks, and it has imported this
     key = getattr(context, "_SUPPRESS_INSTRUMENTATION_KEY", None)  # it has no public name
     return key is not None and bool(context.get_value(key))
+
+
+def build_pydantic_writer(schema: dict[str, Any], config: Any) -> Callable[..., bytes]:
+    """Return a ``to_json`` that follows a core schema, also where a model has a serializer."""
+    from pydantic_core import SchemaSerializer  # pydantic is optional
+
+    make: Any = SchemaSerializer
+    try:
+        serializer: SchemaSerializer = make(schema, config, _use_prebuilt=False)
+    except TypeError:  # an older pydantic, for which each model's node needs a "serialization"
+        serializer = make(schema, config)
+    return serializer.to_json

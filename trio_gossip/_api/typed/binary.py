@@ -15,6 +15,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from trio_gossip._api.typed.shapes import may_hold_records
+from trio_gossip._process.libraries import build_pydantic_writer
 from trio_gossip._util.attachments import attach, reference_to
 from trio_gossip._util.logs import get_logger
 
@@ -95,16 +96,7 @@ _PARSED: Final[ContextVar[Any]] = ContextVar("parsed")
 
 def make_writer(schema: dict[str, Any], config: Any) -> Callable[..., bytes]:
     """Return a ``to_json`` for a pydantic core schema, to be called inside :class:`Tokens`."""
-    from pydantic_core import SchemaSerializer
-
-    make: Any = SchemaSerializer
-    copy = _with_tokens(schema)
-    # By default, pydantic ignores the copy of a model's schema and reuses its class's serializer.
-    try:
-        serializer: SchemaSerializer = make(copy, config, _use_prebuilt=False)
-    except TypeError:  # an older pydantic, which `_with_tokens` keeps from doing that
-        serializer = make(copy, config)
-    return serializer.to_json
+    return build_pydantic_writer(_with_tokens(schema), config)
 
 
 def make_reader(schema: Any, config: Any) -> Callable[[Any], Any]:
@@ -179,7 +171,7 @@ def _with_tokens(part: Any) -> Any:
         items = [{"type": "any"} if may_hold_records(item) else item for item in items]
         node["serialization"] = {"type": "tuple", "items_schema": items}
     elif kind in ("model", "dataclass") and own is None:
-        # An older pydantic builds this serializer anew; see `make_writer`.
+        # An older pydantic builds this serializer anew; see `build_pydantic_writer`.
         node["serialization"] = dict(node)
     return node
 
