@@ -71,7 +71,7 @@ async def test_a_handover_continues_after_the_rate_limit_has_interrupted_it(
     monkeypatch.setattr(rate_limit, "WORK_RATE", 100.0)
     async with gossip_network.clusters("a", "b") as (a, b):
         monkeypatch.setattr(StatePlane, "reconcile", lambda *_: None)
-        monkeypatch.setattr(driver_of(b).features.state, "_announced", lambda *_: None)
+        monkeypatch.setattr(driver_of(b).features.state._spreader, "announced", lambda *_: None)
         b.shared.set("key", b"")  # without any state, it would fetch by itself
         fill(a, 16, 60_000)
         await stop(gossip_network, a)
