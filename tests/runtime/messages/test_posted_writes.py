@@ -90,7 +90,9 @@ async def test_a_job_hands_its_last_posted_write_to_the_next_runner(gossip_netwo
             await trio.sleep_forever()
         finally:
             # Gossip is held back, so that only the handover can bring the write in time.
-            monkeypatch.setattr(driver_of(member).features.state, "_gossip", lambda *_: None)
+            monkeypatch.setattr(
+                driver_of(member).features.state._spreader, "gossip", lambda *_: None
+            )
             assert post(member.shared, "last")
 
     async def offer(member, scope):
@@ -118,7 +120,9 @@ async def test_a_job_that_moves_to_its_owner_brings_its_last_posted_write(
         try:
             await trio.sleep_forever()
         finally:
-            monkeypatch.setattr(driver_of(member).features.state, "_gossip", lambda *_: None)
+            monkeypatch.setattr(
+                driver_of(member).features.state._spreader, "gossip", lambda *_: None
+            )
             assert post(member.shared, "last")
 
     async with gossip_network.clusters("a", "b") as (a, b), trio.open_nursery() as nursery:
