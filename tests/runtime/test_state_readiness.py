@@ -217,8 +217,8 @@ async def test_a_peer_that_never_finishes_fetching_is_not_waited_for_for_ever(
     gossip_network, monkeypatch
 ):
     async with gossip_network.clusters("a") as (a,):
-        status = encode_status(PeerStatus(phase=catch_up.CatchUpPhase.FETCHING, age=100))
-        monkeypatch.setattr(driver_of(a).features.state, "state", lambda: status)
+        status = PeerStatus(phase=catch_up.CatchUpPhase.FETCHING, age=100)
+        monkeypatch.setattr(driver_of(a).features.state.catch_up, "status", lambda: status)
         async with gossip_network.cluster("new", join="a") as new:
             assert not new.is_ready
             with trio.fail_after(WAIT_SECONDS_MAX + 2):
