@@ -1,4 +1,4 @@
-"""Tests that demonstrate the limitations and check the figures in docs/operate/security.md."""
+"""Tests that show the limitations and check the figures of security.md and guarantees.md."""
 
 from contextlib import asynccontextmanager, suppress
 
