@@ -606,7 +606,7 @@ def test_an_unread_message_is_an_event_only_at_members_without_a_program(kind):
             await network.wait_agreed()
             for name in "bcd":
                 a.send(name, b"hello")
-            await network.run_for(1)
+            await network.run_for(3)  # a member that has just started keeps it for a while
 
     network.run(main)
     lines = list(network.trace.lines())
