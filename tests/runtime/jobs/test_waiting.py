@@ -155,7 +155,7 @@ async def test_the_advised_command_ends_the_wait_on_the_whole_side(
 
 @pytest.mark.long
 async def test_a_small_side_can_forget_members_that_it_has_not_suspected_yet(gossip_network):
-    names = [f"m{number:02}" for number in range(14)]
+    names = [f"m{number:02}" for number in range(18)]  # too many to suspect in a few seconds
     async with with_a_singleton(gossip_network, names) as (first, second, third, *_):
         lose(gossip_network, names[3:])
         await until_troubled(gossip_network, first)
