@@ -1,4 +1,4 @@
-"""The access of ``random_faults/`` to a test network. Its ``interface`` describes the methods."""
+"""The access of ``random_faults/`` to a test network."""
 
 # pyright: reportPrivateUsage=false
 
@@ -13,23 +13,23 @@ import trio
 from trio_gossip._model.errors import JoinError
 from trio_gossip.testing.kit.members import _describe_mismatch, _sees
 from trio_gossip.testing.kit.programs import Phase
-from trio_gossip.testing.kit.steps import watching_steps
 from trio_gossip.testing.kit.supervisor import GRACE
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection, Generator
-    from contextlib import AbstractContextManager
 
     from trio_gossip._api.cluster import Cluster
     from trio_gossip.testing.kit.faults import Fault
-    from trio_gossip.testing.kit.steps import Stack
     from trio_gossip.testing.kit.supervisor import ProgramNetwork
     from trio_gossip.testing.kit.wire import Wire
     from trio_gossip.testing.lines import Line
 
 
 class FaultAccess:
-    """A network, as one block of random faults sees it."""
+    """A network, as one block of random faults sees it.
+
+    Members and hosts go by their names, and a fault lasts for a ``with`` block.
+    """
 
     def __init__(self, network: ProgramNetwork) -> None:
         self._network = network
@@ -41,18 +41,12 @@ class FaultAccess:
 
     @contextmanager
     def watching(self, listener: Callable[[Line], None]) -> Generator[None]:
-        """Connect a block to the story."""
+        """Pass on each line of the story."""
         self._network._story.listener = listener
         try:
             yield
         finally:
             self._network._story.listener = None
-
-    def watching_steps(
-        self, listener: Callable[[str, Stack], None]
-    ) -> AbstractContextManager[None]:
-        """Connect a block to the tasks of the programs."""
-        return watching_steps(listener)
 
     def hosts(self) -> list[str]:
         """Return all hosts."""
@@ -63,7 +57,7 @@ class FaultAccess:
         return self._network._processes.keys()
 
     def programs(self) -> list[str]:
-        """Return the members whose programs have been launched."""
+        """Return the members that run programs, once the test's call that starts them is done."""
         return [name for name in self._network._programs if name not in self._network._launching]
 
     def host_of(self, name: str) -> str:
@@ -79,12 +73,12 @@ class FaultAccess:
         return self._network._processes[name].met
 
     def why_unready(self, name: str) -> str | None:
-        """Return why a member is not ready, or None."""
+        """Return why a serving member is not ready, or None if it is."""
         cluster = self._cluster(name)
         return None if cluster.is_ready else str(cluster._driver.features.readiness.cause)
 
     def mismatch(self, observer: str, subject: str) -> str | None:
-        """Return how one member's view of another is out of date, or None."""
+        """Return how one serving member's view of another is out of date, or None if it is not."""
         pair = (self._cluster(observer), self._cluster(subject))
         return None if _sees(*pair) else _describe_mismatch(*pair)
 
@@ -142,7 +136,7 @@ class FaultAccess:
 
     @contextmanager
     def freeze(self, name: str, *, is_hang: bool) -> Generator[None]:
-        """Pause or hang a process."""
+        """Pause or hang a process, even one that has not opened its member yet."""
         network = self._network
         if network._phase(name) is not Phase.LOADING:
             with network.hang(name) if is_hang else network.pause(name):
@@ -161,7 +155,7 @@ class FaultAccess:
 
     @contextmanager
     def hold_traffic(self, name: str) -> Generator[None]:
-        """Hold back what a member sends."""
+        """Hold back what a member sends, until its last hold or pause ends. Nothing is recorded."""
         process = self._network._processes[name]
         wire = process.wire
         if wire is None:
@@ -177,7 +171,7 @@ class FaultAccess:
                 wire.resume()
 
     def prepare_stop(self, name: str) -> ProcessStop:
-        """Return the means to stop a member's present process."""
+        """Return the means to stop a member's present process, which they do not touch yet."""
         return ProcessStop(self._network, name)
 
 

@@ -6,8 +6,8 @@ strikes.
 
 The others act, in trio, also for a test on asyncio. ``block`` takes one plan after another to its
 moment. ``effects`` does to the network what the plan says. ``outages`` knows whom a fault may hit,
-and follows each victim until the members have recovered. They know the network only by the
-protocols in ``interface``.
+and follows each victim until the members have recovered. They know the network only through
+``kit/fault_access.py``.
 
 Most bugs need a fault within a few milliseconds, such as between a write and its answer, or two
 faults on one process. Faults at random times hardly ever give either. Others need something that is

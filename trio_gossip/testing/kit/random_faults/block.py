@@ -29,12 +29,13 @@ from trio_gossip.testing.kit.random_faults.kinds import (
 )
 from trio_gossip.testing.kit.random_faults.outages import Outage, Outages
 from trio_gossip.testing.kit.random_faults.plans import DELAYS, Relation, draw_plans
+from trio_gossip.testing.kit.steps import watching_steps
 from trio_gossip.testing.lines import Line, Shape
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Callable, Generator, Mapping
 
-    from trio_gossip.testing.kit.random_faults.interface import Network, Stop
+    from trio_gossip.testing.kit.fault_access import FaultAccess, ProcessStop
     from trio_gossip.testing.kit.random_faults.kinds import FaultKind
     from trio_gossip.testing.kit.random_faults.plans import Plan
     from trio_gossip.testing.kit.steps import Stack
@@ -73,7 +74,7 @@ class RandomFaults:
 
     def __init__(
         self,
-        network: Network,
+        network: FaultAccess,
         kinds: tuple[FaultKind, ...],
         members: list[str] | None,
         at_once: int,
@@ -229,7 +230,7 @@ class RandomFaults:
 
         with trio.CancelScope() as scope, ExitStack() as watches:
             if self._is_blind or self._cue is not _Cue.LINES:
-                watches.enter_context(self._network.watching_steps(self._hear_step))
+                watches.enter_context(watching_steps(self._hear_step))
             self._offer = offer
             try:
                 await self._let_time_run_out(plan, aim)
@@ -285,7 +286,7 @@ class RandomFaults:
         self._routine.suspend(now)
 
         undo = ExitStack()
-        stops: dict[str, Stop] = {}
+        stops: dict[str, ProcessStop] = {}
         if network.drawn.is_selected(plan.number):
             action = disturb(network, plan, victims, undo)
             undo.enter_context(self._recording(plan, action, moment))
@@ -306,7 +307,7 @@ class RandomFaults:
             injected[index] = attrs.evolve(injected[index], action=text)
 
     async def _see_through(
-        self, plan: Plan, outage: Outage, stops: dict[str, Stop], undo: ExitStack
+        self, plan: Plan, outage: Outage, stops: dict[str, ProcessStop], undo: ExitStack
     ) -> None:
         """Let a fault last, end it, and wait for the recovery."""
 
@@ -340,7 +341,7 @@ class RandomFaults:
 
 
 def _limits(
-    network: Network,
+    network: FaultAccess,
     members: list[str],
     kinds: tuple[FaultKind, ...],
     up_to: Mapping[FaultKind, float],

@@ -11,11 +11,11 @@ from trio_gossip.testing.kit.random_faults.kinds import OF_HOSTS
 if TYPE_CHECKING:
     from contextlib import AbstractContextManager, ExitStack
 
-    from trio_gossip.testing.kit.random_faults.interface import Network
+    from trio_gossip.testing.kit.fault_access import FaultAccess
     from trio_gossip.testing.kit.random_faults.plans import Plan
 
 
-def disturb(network: Network, plan: Plan, victims: list[str], undo: ExitStack) -> str:
+def disturb(network: FaultAccess, plan: Plan, victims: list[str], undo: ExitStack) -> str:
     """Start a fault that ``undo`` ends, and return its description.
 
     A stop takes time, so the caller carries it out.
@@ -41,7 +41,7 @@ def disturb(network: Network, plan: Plan, victims: list[str], undo: ExitStack) -
     return f"{plan.kind} {', '.join(victims)}{remark}"
 
 
-def _disturb_hosts(network: Network, plan: Plan, hosts: list[str], undo: ExitStack) -> str:
+def _disturb_hosts(network: FaultAccess, plan: Plan, hosts: list[str], undo: ExitStack) -> str:
     rng = random.Random(plan.seed)
     if plan.kind == "clock":
         error = rng.choice((-plan.size, plan.size))
@@ -72,7 +72,7 @@ def _disturb_hosts(network: Network, plan: Plan, hosts: list[str], undo: ExitSta
 
 
 def _degrade(
-    network: Network, plan: Plan, source: str, target: str
+    network: FaultAccess, plan: Plan, source: str, target: str
 ) -> AbstractContextManager[object]:
     if plan.kind == "cut":
         return network.cut(source, target)

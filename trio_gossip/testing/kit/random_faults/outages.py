@@ -14,7 +14,7 @@ from trio_gossip.testing.kit.random_faults.kinds import OF_HOSTS, STOPS
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator
 
-    from trio_gossip.testing.kit.random_faults.interface import Network
+    from trio_gossip.testing.kit.fault_access import FaultAccess
     from trio_gossip.testing.kit.random_faults.kinds import FaultKind
 
 _STARTING: Final = (Phase.LOADING, Phase.OPENING, Phase.STARTING)
@@ -49,7 +49,7 @@ class Outages:
     """
 
     def __init__(
-        self, network: Network, members: list[str] | None, at_once: int, *, whole_hosts: bool
+        self, network: FaultAccess, members: list[str] | None, at_once: int, *, whole_hosts: bool
     ) -> None:
         self._network = network
         self._members = members
