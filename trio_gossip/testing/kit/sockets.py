@@ -4,6 +4,7 @@ It can listen on all interfaces, responds to beacons, and has a locator for the 
 """
 
 # pyright: reportPrivateUsage=false
+# ruff: noqa: D102 - the methods are described in Transport and Locator
 
 from __future__ import annotations
 
@@ -73,7 +74,6 @@ class HostWire(Wire):
 
     @property
     def local_address(self) -> Address:
-        """Return the bound address."""
         return self._local
 
     @property
@@ -96,7 +96,6 @@ class HostWire(Wire):
 
     @property
     def locator(self) -> HostWire:
-        """Return this object."""
         return self
 
     async def resolve(self, address: Address) -> list[Address]:
@@ -104,7 +103,6 @@ class HostWire(Wire):
         return await super().resolve(address._replace(host=_literal(address.host)))
 
     async def aclose(self) -> None:
-        """Release the port."""
         if not self._is_closed:  # another process may have the port by now
             self._routes.bound.pop(self.inner.local_address, None)
         await super().aclose()
@@ -138,24 +136,19 @@ class HostWire(Wire):
 
     @property
     def own_host(self) -> str:
-        """Return the address at which the other processes of this host listen."""
         return LOOPBACK if self._local.is_wildcard else self._local.host
 
     def is_own(self, host: str) -> bool:
-        """Return whether this process listens on an address."""
         here = self._local
         return self._routes.is_own(self._host, host) if here.is_wildcard else host == here.host
 
     def is_local(self, host: str) -> bool:
-        """Return whether an IP address belongs to this host, whatever the bind address."""
         return self._routes.is_own(self._host, host)
 
     def has_route(self, hosts: Collection[str]) -> bool:
-        """Return whether this host can send to one of some other hosts."""
         return bool(hosts) and self.has_lan()
 
     def has_lan(self) -> bool:
-        """Return whether this host is plugged in."""
         return self._network._links.has_link(self._host)
 
     def find_other_users(self, ports: Collection[int]) -> dict[int, str]:
@@ -163,24 +156,19 @@ class HostWire(Wire):
         return {}
 
     async def serve(self) -> None:
-        """Respond to queries and discard all other datagrams, until cancelled."""
         while True:
             await self.receive_packets()
             self.refusals_nowait()
 
     def is_taken(self, port: int) -> bool:
-        """Return whether a member of this host listens on a port."""
         address = Address(self._host, port)
         return address in self._routes.endpoints and address not in self._routes.borrowed
 
     async def connect(self, address: Address) -> GatedStream:
-        """Open a stream."""
         return await self.dial(address, None, nothing)
 
     @contextmanager
     def listen(self, port: int) -> Generator[Callable[[], Awaitable[trio.abc.Stream]]]:
-        """Listen on another port."""
-
         async def accept() -> trio.abc.Stream:
             return GatedStream((await endpoint.accept_stream())[0], self.gate, lambda _: None)
 
@@ -202,7 +190,6 @@ class HostWire(Wire):
 
     @contextmanager
     def open_queries(self, host: str) -> Generator[_MemoryQuerySocket]:
-        """Open an endpoint for queries to a host."""
         with self._borrow(0) as endpoint:
             yield _MemoryQuerySocket(self, endpoint, host)
 

@@ -3,6 +3,7 @@
 trio cannot suspend a task from outside. So an instrument wraps the coroutine of each new task of a
 process, and the wrapper puts off the task's next step while the process is paused.
 """
+# ruff: noqa: D102 - the methods of TrioTasks are described in Tasks
 
 from __future__ import annotations
 
@@ -118,7 +119,6 @@ class TrioTasks(Tasks):
     def start(
         self, function: Callable[[], Awaitable[object]], ended: Callable[[], object] = bool
     ) -> Callable[[], object]:
-        """Start a task, and return a function that cancels it."""
         scope = trio.CancelScope()
 
         async def run() -> None:
@@ -144,7 +144,6 @@ class TrioTasks(Tasks):
         return list(self._running)
 
     def suspend(self, reason: object) -> None:
-        """Stop all tasks until :meth:`resume` is called with ``reason``."""
         super().suspend(reason)
         self._gate.shut()
 
@@ -156,7 +155,6 @@ class TrioTasks(Tasks):
             scope.cancel()
 
     async def wait_ended(self) -> None:
-        """Wait for the tasks after :meth:`kill`."""
         while self._running:
             await next(iter(self._running.values())).wait()
 

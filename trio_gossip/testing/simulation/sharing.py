@@ -4,6 +4,7 @@ With separate tables, N engines that know each other need memory for N * N entri
 engines share one :class:`TableBase`, and each :class:`SharedTable` stores only the entries that
 differ from it. In a stable cluster, that is only the member's own entry.
 """
+# ruff: noqa: D102 - the methods of SharedTable are described in Membership
 
 from __future__ import annotations
 
@@ -127,20 +128,17 @@ class SharedTable(Membership):
         return iter(self)
 
     def get(self, name: str) -> Entry | None:
-        """Return the entry for ``name``, which may be shared, or None if there is none."""
         found = self._entries.get(name)
         if found is not None or name in self._gone:
             return found
         return self._base.rows.get(name)
 
     def knows_address(self, address: Address) -> bool:
-        """Return whether a member in the table has this address."""
         if address in self._base.names and address not in self._moved:
             return True
         return super().knows_address(address)
 
     def name_at(self, address: Address) -> str | None:
-        """Return the name of the member at this address, if any."""
         shared = self._base.names.get(address)
         return super().name_at(address) if shared is None or address in self._moved else shared
 
@@ -151,20 +149,16 @@ class SharedTable(Membership):
         return self._own(super().adopt(me, now=now, rng=rng))
 
     def replace(self, entry: Entry, member: Member, *, now: float) -> Entry:
-        """Update a member's entry, and return the private copy."""
         return super().replace(self._own(entry), member, now=now)
 
     def witness(self, entry: Entry, incarnation: int) -> None:
-        """Record accepted evidence of an incarnation. Copy the entry only if it is newer."""
         if incarnation > entry.proven:
             super().witness(self._own(entry), incarnation)
 
     def touch(self, entry: Entry, *, now: float) -> None:
-        """Reset the time of the entry's last state change to ``now``."""
         super().touch(self._own(entry), now=now)
 
     def bury(self, entry: Entry, *, now: float, keep: float) -> None:
-        """Remove an entry, and keep its tombstone for ``keep`` seconds."""
         super().bury(self._entries.get(entry.member.name, entry), now=now, keep=keep)
 
     def _own(self, entry: Entry) -> Entry:
