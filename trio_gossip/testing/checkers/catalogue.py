@@ -120,9 +120,7 @@ class Checkers(Observer):
         self._ticked = self._overrides_of("tick")
 
     def _overrides_of(self, hook: str) -> list[Callable[..., None]]:
-        """Return the bound methods of the checkers that override the :class:`Checker` hook
-        ``hook``.
-        """
+        """Return the bound methods of the checkers that override a hook of :class:`Checker`."""
         return [
             getattr(checker, hook)
             for checker in self.members

@@ -37,13 +37,7 @@ _WILDCARD: Final = "0.0.0.0"  # noqa: S104 - nothing is bound
 
 
 class HostWire(Wire):
-    """The sockets of one process, which are also their own locator.
-
-    Args:
-        name: The process's name.
-        network: The network.
-        host: The host of the process.
-        wanted: The address to listen on.
+    """The sockets of one process on ``host``, bound to ``wanted``. They are their own locator.
 
     Raises:
         OSError: The port is in use, or the address is not one of the host's.

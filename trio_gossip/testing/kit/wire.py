@@ -79,10 +79,7 @@ class Gate:
 class GatedStream(HalfCloseableStream):
     """A stream of a process that can be paused. The peer only notices that it goes silent.
 
-    Args:
-        inner: The wrapped stream.
-        gate: The process's gate.
-        received: Called with the data after each read.
+    ``received`` is called with the data after each read.
     """
 
     def __init__(
@@ -156,10 +153,8 @@ class Wire(TransportWrapper["MemoryStatistics"]):
     """A traced, pausable :class:`~trio_gossip_transports.MemoryTransport` for one process.
 
     Args:
-        name: The member's name.
         inner: The wrapped transport, which is closed together with this wrapper.
         trace: The trace that records every packet and stream.
-        names: The name server.
         is_opaque: Returns whether to trace only the size of a packet. Beacons and encrypted packets
             have random bytes, which would change the trace's digest.
 

@@ -62,15 +62,8 @@ def page_data(
 ) -> Any:
     """Return the data for the page's scripts, as JSON-serializable values.
 
-    Args:
-        story: The history of the run.
-        facts: The name and value of each parameter of the run, for the heading.
-        notes: Caveats for the reader, such as missing records.
-        about: A description of the scenario.
-        findings: The checkers' findings.
-
-    Raises:
-        ValueError: There are no members, or more than :data:`NODES_MAX`.
+    ``notes`` are caveats for the reader, such as missing records. :func:`make_page` describes the
+    other arguments, and the error.
     """
     if not 0 < len(story.names) <= NODES_MAX:
         raise ValueError(f"a page shows 1 to {NODES_MAX} members, not {len(story.names)}")

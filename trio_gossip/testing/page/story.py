@@ -53,13 +53,10 @@ class PacketKind(IntEnum):
 
 @attrs.define
 class Journey:
-    """The transit of one packet, or of one chunk of a stream.
+    """The transit of one packet, or of one chunk of a stream, between two named members.
 
     Attributes:
         sent: The virtual time of sending, in seconds.
-        source: The sender's name.
-        target: The receiver's name.
-        kind: See :class:`PacketKind`.
         took: Seconds until arrival, or :data:`LOST`.
     """
 
@@ -303,7 +300,6 @@ class Milestone(NamedTuple):
         tone: The category, which selects the colour: ``start``, ``end``, ``suspect``, ``failed``,
             ``left``, ``alive``, ``agreed``, ``fault`` or ``broken``.
         name: The member concerned, or "" for the whole cluster.
-        text: The text of the line.
     """
 
     time: float

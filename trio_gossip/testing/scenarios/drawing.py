@@ -462,10 +462,7 @@ PLOTS: Final = (
 def plot_of(seed: int, names: Names, *, gentle: bool) -> Plot:
     """Draw the plot that two in five random scenarios have in addition to their other steps.
 
-    Args:
-        seed: The scenario's seed.
-        names: The scenario's members, at least three.
-        gentle: True to draw only plots that must not cause any false positive.
+    It needs at least three ``names``.
     """
     rng = _generator("plot", seed)
     if rng.random() >= 0.4:

@@ -167,11 +167,7 @@ class StepKind:
 class Theme:
     """A group of related kinds, in the order in which they were added.
 
-    Args:
-        common: Default attributes of :class:`StepKind`, which each kind may override.
-
-    Attributes:
-        kinds: The kinds added so far.
+    ``common`` has default attributes of :class:`StepKind`, which each kind may override.
     """
 
     def __init__(self, **common: Any) -> None:

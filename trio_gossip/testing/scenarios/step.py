@@ -103,7 +103,6 @@ class ScenarioStage:
     """A simulation, together with the scenario's members and the state that its steps share.
 
     Attributes:
-        simulation: The simulated cluster.
         names: The scenario's members, whether running or not.
         layers: The link faults that are in effect.
         config_of: A function that returns the configuration with which a member starts.
@@ -137,14 +136,10 @@ class ScenarioStage:
         """
         return random.Random(f"{self.simulation.seed} {step.kind} {step.at!r} {step.names}")
 
-    # -- preconditions: what a kind may require of its members --------------------------
+    # -- preconditions: what a kind may require of its members, or raise SkipStep -------
 
     def running(self, name: str) -> Process:
-        """Return the running process of the member ``name``.
-
-        Raises:
-            SkipStep: The member is down.
-        """
+        """Require that a member is running, and return its process."""
         process = self.simulation.processes.get(name)
         if process is None:
             raise SkipStep(f"{name} is down")
@@ -158,42 +153,25 @@ class ScenarioStage:
         return process is not None and process.can_run and is_staying(process)
 
     def present(self, name: str) -> Process:
-        """Return the process of a member for which :meth:`is_present` is true.
-
-        Raises:
-            SkipStep: The member is down, paused, slowed or leaving.
-        """
+        """Require that a member :meth:`is_present`, and return its process."""
         process = self.running(name)
         if not self.is_present(name):
             raise SkipStep(f"{name} is busy or leaving")
         return process
 
     def present_and_known(self, name: str, other: str) -> None:
-        """Require that ``name`` is present and considers ``other`` an active member.
-
-        Raises:
-            SkipStep: Either condition does not hold.
-        """
+        """Require that ``name`` is present and considers ``other`` an active member."""
         member = self.present(name).engine.member(other)
         if member is None or not member.is_active:
             raise SkipStep(f"{name} does not know {other}")
 
     def may_crash(self, name: str) -> None:
-        """Require that a member is running, and that the cluster can afford to lose it.
-
-        Raises:
-            SkipStep: The member is down, or too many members are down already.
-        """
+        """Require that a member is running, and that the cluster can afford to lose it."""
         self.running(name)
         self.may_lose_one()
 
     def may_leave(self, name: str) -> None:
-        """Require that a member is present, so that it can leave, and that the cluster can spare
-        it.
-
-        Raises:
-            SkipStep: The member is not present, or too many members are down already.
-        """
+        """Require that a member is present, and that the cluster can afford to lose it."""
         self.present(name)
         self.may_lose_one()
 
@@ -202,9 +180,6 @@ class ScenarioStage:
 
         Newcomers are not counted. They leave when their step ends, which could leave two members
         that a cut link separates without an intermediary.
-
-        Raises:
-            SkipStep: Too many members are down already.
         """
         least = max(PRESENT_MIN, len(self.names) * 2 // 3)
         if self.simulation.links.cut_pairs:

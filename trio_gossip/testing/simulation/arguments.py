@@ -79,41 +79,25 @@ def is_finite(value: object) -> bool:
 
 
 def check_seconds(what: str, value: object) -> None:
-    """Check that a value is a valid duration.
-
-    Raises:
-        ValueError: The value is not a finite number, or is negative.
-    """
+    """Raise ValueError unless a value is a finite number of seconds, 0 or more."""
     if not (isinstance(value, (int, float)) and is_finite(value) and value >= 0.0):
         raise ValueError(f"{what} must be 0 or more seconds, not {shown(value)}")
 
 
 def check_rate(rate: object) -> None:
-    """Check that a clock rate moves the clock forward. None means no change, and is accepted.
-
-    Raises:
-        ValueError: The rate is not a finite number above 0.
-    """
+    """Raise ValueError unless a rate moves the clock forward, or is None for no change."""
     if rate is not None and not (isinstance(rate, (int, float)) and is_finite(rate) and rate > 0.0):
         raise ValueError(f"rate must be above 0, not {shown(rate)}")
 
 
 def check_seed(seed: object) -> None:
-    """Check that a seed is an integer. Other types may not format identically on every platform.
-
-    Raises:
-        TypeError: The seed is not an integer.
-    """
+    """Raise TypeError unless a seed is an integer. Other types may not format portably."""
     if type(seed) is not int:
         raise TypeError(f"seed must be an integer, not {shown(seed)}")
 
 
 def directions(pairs: Iterable[tuple[str, str]]) -> list[tuple[str, str]]:
-    """Validate link directions and return them as a list. A malformed pair would cut nothing.
-
-    Raises:
-        TypeError: An item is not a pair of names.
-    """
+    """Return link directions as a list, or raise TypeError. A malformed pair would cut nothing."""
     found = list(pairs)
     for pair in found:
         if type(pair) is not tuple or [*map(type, pair)] != [str, str]:
@@ -126,13 +110,9 @@ def directions(pairs: Iterable[tuple[str, str]]) -> list[tuple[str, str]]:
 def check_call(
     by: str, known: Mapping[str, tuple[type, ...]], call: object, arguments: tuple[object, ...]
 ) -> None:
-    """Check an engine call's name and argument types against a table.
+    """Check an engine call against ``known``, for the method of the simulation that ``by`` names.
 
-    Args:
-        by: The simulation method that was called, for the error message.
-        known: :data:`CALLS` or :data:`COMMANDS`.
-        call: The name of the engine method.
-        arguments: The arguments, excluding the time and the token.
+    ``arguments`` excludes the time and the token.
 
     Raises:
         ValueError: The call is not in the table.

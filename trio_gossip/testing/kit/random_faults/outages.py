@@ -39,7 +39,6 @@ class Outages:
     """The outages of one block.
 
     Args:
-        network: The network.
         members: The members to hit, or None for all programs.
         at_once: How many members may be victims at a time.
         whole_hosts: Whether the members of one host count as one victim.

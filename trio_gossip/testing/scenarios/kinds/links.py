@@ -249,11 +249,6 @@ STREAMS.add(
     amounts=(0.0, 1.0),
 )
 def _firewall(stage: ScenarioStage, step: Step) -> Undo:
-    """End all idle streams.
-
-    With an amount of 0, they are closed cleanly, as by a proxy. Otherwise they are reset, as by a
-    firewall, and that fraction of new streams is refused until the step ends.
-    """
     undo = stage.layers.add(dial_refuse=step.amount)
     stage.simulation.break_idle_streams(in_order=not step.amount)
     return undo

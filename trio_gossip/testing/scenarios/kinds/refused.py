@@ -102,13 +102,9 @@ ATTACKS: Final = Theme(names=(1, 1), needs=ScenarioStage.present, gentle_most=1)
 def _open_stream(
     stage: ScenarioStage, victim: Process, frames: Sequence[Frame | bytes], *, breaks: bool = False
 ) -> None:
-    """Open a stream to ``victim`` and send frames one by one. Then reset the stream or go silent.
+    """Open a stream to ``victim``, and send frames or invalid bytes one by one.
 
-    Args:
-        stage: The simulated cluster.
-        victim: The member that accepts the stream.
-        frames: The frames to send, or raw bytes that are not valid frames.
-        breaks: True to reset the stream after the last frame.
+    After the last one, the stream is reset if it ``breaks``, and goes silent otherwise.
     """
     simulation = stage.simulation
     runtime = simulation._runtime  # pyright: ignore[reportPrivateUsage] - no call has no peer

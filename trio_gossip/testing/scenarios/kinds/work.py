@@ -329,7 +329,6 @@ def _set(stage: ScenarioStage, step: Step, *names: str, shared: bool = False) ->
 
 @STATE.kind("delete-state", "a member deletes the keys that write-state writes")
 def _delete(stage: ScenarioStage, _step: Step, name: str, *, shared: bool = False) -> None:
-    """Delete all of the ``KEYS`` keys that single writes choose from."""
     for number in range(KEYS):
         _write(stage, name, f"key {number}", None, shared=shared)
 
@@ -399,11 +398,7 @@ def _write_and_delete(stage: ScenarioStage, step: Step, name: str) -> None:
     amounts=(1100.0, 20_000.0),  # from just over one packet to dozens of packets
 )
 def _large_broadcast(stage: ScenarioStage, step: Step, *names: str) -> None:
-    """Send a large broadcast from each member.
-
-    If large broadcasts are disabled or the member is over its rate limit, the call raises and has
-    no effect.
-    """
+    """Broadcast from each member, unless large broadcasts are off or it is over its rate limit."""
     for name in names:
         payload = _payload(stage, f"letter {step.at!r} of {name}", int(step.amount))
         with suppress(LocalProtocolError):
