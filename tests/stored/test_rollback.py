@@ -1,5 +1,6 @@
-"""After a rollback, the previous release uses a store that today's code has written."""
+"""After a rollback, the previous release uses the files that today's code has written."""
 
+import math
 import os
 import subprocess
 import sys
@@ -9,6 +10,7 @@ import pytest
 from tests.compatibility.mixed import PATIENCE
 from tests.compatibility.versions import importing_from, unpack
 from tests.project.files import ROOT
+from trio_gossip_transports import Key, Keyring
 
 pytestmark = [pytest.mark.sockets, pytest.mark.long]
 
@@ -59,3 +61,30 @@ def test_a_store_is_whole_after_a_rollback_and_after_the_next_upgrade(tmp_path):
     assert run(ROOT, "again") == (
         "None ['new', 'old'] [('new', 1048576), ('old', 1048576)] [b'new', b'old']\n"
     )
+
+
+KEYS_PROGRAM = """
+from trio_gossip_transports import Keyring
+
+Keyring.load("keys", grace=float("inf")).save("saved")
+"""
+
+
+def test_a_key_file_is_whole_after_a_rollback(tmp_path):
+    old, endless, leaked, primary = (Key(bytes([number]) * 32) for number in range(4))
+    ring = Keyring([old], path=tmp_path / "keys")
+    ring.replace([primary, endless, leaked])
+    ring.remove(endless, grace=math.inf)
+    ring.remove(leaked)
+
+    subprocess.run(
+        [sys.executable, "-c", KEYS_PROGRAM],
+        cwd=tmp_path,
+        env=os.environ | importing_from(unpack(tmp_path / "previous")),
+        check=True,
+        timeout=2 * PATIENCE,
+    )
+    saved = Keyring.load(tmp_path / "saved", grace=math.inf)
+    assert saved.list() == (primary,)
+    assert [saved.find_retired(key.id) for key in (old, endless, leaked)] == [old, endless, None]
+    assert (saved.snapshot.former, saved.snapshot.unconfirmed) == ((old.id, leaked.id), (old.id,))

@@ -157,6 +157,13 @@ def test_an_infinite_grace_period_outlasts_a_restart(clocks, path):
     assert Keyring.load(path, grace=math.inf).find_retired(ID1) == Key(K1)
 
 
+def test_a_file_opens_in_which_an_earlier_version_wrote_an_infinite_end(clocks, path):
+    path.touch(0o600)
+    path.write_text(f"{Key(K2).text}\nretired inf {Key(K1).text}\n")
+    assert Keyring.load(path).list() == (Key(K2),)
+    assert Keyring.load(path, grace=math.inf).find_retired(ID1) == Key(K1)
+
+
 CHANGES = {
     "install": lambda ring: ring.install(NEW),
     "use": lambda ring: ring.use(SPARE),
