@@ -222,3 +222,14 @@ async def test_the_first_of_a_hundred_seeds_is_retried(gossip_network, start, po
     with trio.fail_after(900):
         while names_of(member) != "ab":
             await gossip_network.run_for(5)
+
+
+async def test_a_known_neighbour_does_not_end_a_later_search(gossip_network, start):
+    for host in ("till", "far"):
+        gossip_network.add_host(host)
+    gossip_network.slow(0.02, source="far", target="till")
+    with gossip_network.isolate("far"):
+        await start("c", host="far", stream_timeout=2)
+        member = await start("a", "b", host="till", stream_timeout=2)
+    await member.join([LAN])  # as the wait for the network does
+    assert names_of(member) == "abc"

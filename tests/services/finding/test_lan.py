@@ -95,6 +95,22 @@ def test_strangers_come_before_moved_members_and_a_known_neighbour_is_no_target(
     assert [target.host for target in sweep.targets()] == ["10.0.0.7", "10.0.0.6", "10.0.0.4"]
 
 
+@pytest.mark.parametrize(
+    ("is_first", "state", "is_dialled"),
+    [
+        (True, MemberState.ALIVE, True),
+        (False, MemberState.ALIVE, False),
+        (False, MemberState.LEFT, True),
+    ],
+)
+def test_a_known_neighbour_is_dialled_only_to_start_or_to_come_back(is_first, state, is_dialled):
+    peers = knowing(neighbour=HERE)
+    peers.table.put("me", HERE, state=state)
+    sweep = Sweep(peers, random.Random(0), 10.0, is_first=is_first)
+    sweep.next_query()
+    assert sweep.on_response(Address(HERE, SECOND), beacon_of("neighbour")) is is_dialled
+
+
 def test_members_share_the_periodic_sweeps_unless_they_are_isolated():
     peers = knowing(**{f"m{number}": SEED for number in range(19)})
     rng = random.Random(0)

@@ -67,7 +67,7 @@ class Lan:
             NoNetworkError: Nobody could be asked.
             OSError: Nobody has responded.
         """
-        sweep = self._new_sweep()
+        sweep = Sweep(self._peers, self._rng, self._host.config.stream_timeout, is_first=is_first)
         try:
             async with ProtectedNursery() as nursery:
                 if is_first:
@@ -99,13 +99,10 @@ class Lan:
         """
         if not has_turn(self._peers, self._rng):
             return previous
-        sweep = self._new_sweep()
+        sweep = Sweep(self._peers, self._rng, LISTEN_SECONDS)
         pauses = iter([LISTEN_SECONDS])
         await self._ask(sweep, lambda: next(pauses, None), lambda _: None, lambda: None)
         return sweep.targets()
-
-    def _new_sweep(self) -> Sweep:
-        return Sweep(self._peers, self._rng, self._host.config.stream_timeout)
 
     async def _ask(
         self,

@@ -57,10 +57,14 @@ class Sweep:
         peers: The known members.
         rng: Spreads the dials of many members over the responders.
         patience: The seconds for which a join listens, in all.
+        is_first: Whether this is the first join, for which an established neighbour is enough.
     """
 
-    def __init__(self, peers: Peers, rng: random.Random, patience: float) -> None:
+    def __init__(
+        self, peers: Peers, rng: random.Random, patience: float, *, is_first: bool = False
+    ) -> None:
         self._peers = peers
+        self._wants_neighbour = is_first or not peers.table.local.is_active
         self._rng = rng
         self._patience = patience
         self._own_token = token_of(peers.table.local.name, peers.table.local.life)
@@ -96,9 +100,15 @@ class Sweep:
         self._responders[token] = source, beacon
         if not beacon.established_ms or token in self._dialled or not self._dials_left:
             return False
+        # Its dial would end the join before a response from another host has arrived.
+        if self._is_known_neighbour(source, beacon) and not self._wants_neighbour:
+            return False
         self._dialled.add(token)
         self._dials_left -= 1
         return True
+
+    def _is_known_neighbour(self, source: Address, beacon: Beacon) -> bool:
+        return self._peers.name_of(beacon) is not None and self._peers.is_own(source.host)
 
     def targets(self) -> list[Address]:
         """Return the responders that are worth a dial and have had none, the best first."""
@@ -106,11 +116,11 @@ class Sweep:
         listed = {member.address for member in peers.table.members()}
         ranked: list[tuple[bool, bool, bool, float, Address]] = []
         for token, (source, beacon) in self._responders.items():
-            is_known = peers.name_of(beacon) is not None
             # As a seed, a known neighbour would hide that no other host responds.
-            if token in self._dialled or (is_known and peers.is_own(source.host)):
+            if token in self._dialled or self._is_known_neighbour(source, beacon):
                 continue
             # Members of another group come first, and then those that may have a new address.
+            is_known = peers.name_of(beacon) is not None
             is_starting = not beacon.established_ms
             ranked.append((is_known, source in listed, is_starting, self._rng.random(), source))
         return [source for *_, source in sorted(ranked)[:TARGETS_MAX]]
