@@ -125,14 +125,12 @@ class Peers:
             self._names_version = self.table.version
         return self._names_by_token.get(beacon.token)
 
-    def belongs_at(self, place: Place, name: str | None) -> bool:
+    def belongs_at(self, place: Place, name: str) -> bool:
         """Return whether a known member that has responded at a place shows that it was reached.
 
         A virtual address may lead to any host. If it has led to this member or to a neighbour, the
         other hosts behind it are still to be found.
         """
-        if name is None:
-            return False
         return name in self.remote or self.is_own(place.host)
 
     def _is_listed_at(self, member: Member, place: Place) -> bool:
