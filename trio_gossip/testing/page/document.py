@@ -111,13 +111,7 @@ def _optional(seconds: float | None) -> int | None:
 
 def _steps(times: Iterable[float]) -> list[int]:
     """Delta-encode times in ticks, starting from zero."""
-    last = 0
-    steps: list[int] = []
-    for time in times:
-        now = _ticks(time)
-        steps.append(now - last)
-        last = now
-    return steps
+    return [later - earlier for earlier, later in pairwise([0, *map(_ticks, times)])]
 
 
 def _packets(journeys: Sequence[Journey], index: dict[str, int]) -> dict[str, Any]:

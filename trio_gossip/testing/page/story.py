@@ -213,40 +213,26 @@ class Story:
             if kind in _ACTS and node not in self._known:
                 # The trace may have been cut, and lack the start of a member that is running.
                 self._start(time, node, "", "before the trace")
-            if kind == "send":
-                self._packet(time, node, other, data)
-            elif kind == "deliver":
-                self._delivery(time, node, other, data)
-            elif kind == "lose":
-                target = self._member(other)
-                if target is not None:
-                    self._journeys.lose(time, node, target)
-            elif kind in ("dial", "stream"):
-                self._stream(time, node, other)
+            if kind in ("send", "deliver", "lose", "dial", "stream"):
+                self._traffic(time, kind, node, other, data)
             elif isinstance(data, str):  # the remaining kinds carry text; bytes cannot be shown
                 self._other_record(time, kind, node, other, data)
         self._settle(self.end + CALM_SECONDS)
         return self
 
-    def _member(self, other: str) -> str | None:
-        """Return the member for a name, or for the address of a process that has ended."""
-        return other if other in self._known else self._name_by_address.get(other)
-
-    def _packet(self, time: float, node: str, other: str, data: bytes | str) -> None:
-        target = self._member(other)
-        if target is not None and isinstance(data, bytes):
-            self._journeys.send(time, node, target, data)
-
-    def _delivery(self, time: float, node: str, other: str, data: bytes | str) -> None:
-        source = self._member(other)
-        if source is not None and isinstance(data, bytes):
-            self._journeys.deliver(time, source, node, data)
-
-    def _stream(self, time: float, node: str, other: str) -> None:
-        target = self._member(other)
-        if target is not None:
-            arrives = self.spread.is_running(target)
-            self._journeys.stream(time, node, target, arrives=arrives)
+    def _traffic(self, time: float, kind: str, node: str, other: str, data: bytes | str) -> None:
+        # The trace names a process that has ended by its address.
+        peer = other if other in self._known else self._name_by_address.get(other)
+        if peer is None:
+            return
+        if kind == "send" and isinstance(data, bytes):
+            self._journeys.send(time, node, peer, data)
+        elif kind == "deliver" and isinstance(data, bytes):
+            self._journeys.deliver(time, peer, node, data)
+        elif kind == "lose":
+            self._journeys.lose(time, node, peer)
+        elif kind in ("dial", "stream"):
+            self._journeys.stream(time, node, peer, arrives=self.spread.is_running(peer))
 
     def _other_record(self, time: float, kind: str, node: str, other: str, text: str) -> None:
         if kind == "start":
