@@ -12,6 +12,7 @@ import pytest
 from hypothesis import HealthCheck, Phase, settings
 from hypothesis.stateful import invariant, run_state_machine_as_test
 
+from tests.testing.scenarios.gentle import is_gentle
 from trio_gossip._model.events import MemberFailed
 from trio_gossip._model.members import Member
 from trio_gossip.engine._lifecycle import Lifecycle
@@ -127,7 +128,7 @@ def test_a_machine_can_be_restricted_to_gentle_step_kinds() -> None:
         kinds = GENTLE
 
         def settled(self) -> None:
-            assert self.scenario.is_gentle
+            assert is_gentle(self.scenario)
 
     run_state_machine_as_test(Mild, settings=SOAKED)
 

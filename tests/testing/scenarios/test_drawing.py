@@ -6,6 +6,7 @@ from collections import Counter
 
 import pytest
 
+from tests.testing.scenarios.gentle import is_gentle
 from trio_gossip.testing.scenarios.drawing import random_scenario
 from trio_gossip.testing.scenarios.kinds import KINDS
 from trio_gossip.testing.scenarios.kinds.links import LOSS_MILD
@@ -38,7 +39,7 @@ def test_every_step_kind_is_drawn_often_and_half_of_the_scenarios_are_gentle(
     rare = {kind: count for kind, count in kinds.items() if count < DRAWS_MIN}
     assert not rare, "every step kind must be drawn often enough to be tested"
     assert {scenario.nodes for scenario in drawn} == set(range(3, 21))
-    gentle = sum(scenario.is_gentle for scenario in drawn)
+    gentle = sum(is_gentle(scenario) for scenario in drawn)
     assert 0.4 * SEEDS < gentle < 0.65 * SEEDS
     assert min(profiles[name] for name in ("lan", "fast", "safe", "wan", "local")) > 0.05 * SEEDS
 
@@ -47,7 +48,7 @@ def test_every_step_kind_is_drawn_often_and_half_of_the_scenarios_are_gentle(
 def test_a_gentle_scenario_stays_within_the_step_and_loss_limits() -> None:
     for seed in range(300):
         scenario = random_scenario(seed, gentle=True)
-        assert scenario.is_gentle
+        assert is_gentle(scenario)
         drawn = Counter(step.kind for step in scenario.steps)
         assert all(count <= KINDS[kind].gentle_most for kind, count in drawn.items())
         assert loss_of(scenario.links) <= LOSS_MILD

@@ -11,6 +11,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from tests.testing.scenarios.gentle import is_gentle
 from trio_gossip.testing import LinkFaults
 from trio_gossip.testing.scenarios.kinds import KINDS
 from trio_gossip.testing.scenarios.scenario import FILE_BYTES_MAX, SEED_END, Scenario, ScenarioError
@@ -302,5 +303,5 @@ def test_the_default_calm_phase_depends_on_size_profile_and_steps() -> None:
 
 def test_one_severe_step_makes_a_scenario_not_gentle() -> None:
     mild = Scenario(seed=1, steps=(step(),))
-    assert mild.is_gentle
-    assert not attrs.evolve(mild, steps=(step(), step(kind="isolated", at=2.0))).is_gentle
+    assert is_gentle(mild)
+    assert not is_gentle(attrs.evolve(mild, steps=(step(), step(kind="isolated", at=2.0))))

@@ -125,11 +125,6 @@ class Scenario:
         """Return the names of the initial members, in order."""
         return tuple(f"n{number:02}" for number in range(self.nodes))
 
-    @property
-    def is_gentle(self) -> bool:
-        """Return whether all steps are mild, so that none excuses a false positive."""
-        return all(KINDS[step.kind].is_mild for step in self.steps)
-
     def config_of(self, name: str) -> Config:
         """Return the configuration of the member ``name``."""
         preset = getattr(Config, self.profile)

@@ -152,8 +152,6 @@ class Process:
     bytes_sent: int = 0
     seal: NodeSeal | None = None
     """The encryption state, or None in an unencrypted cluster."""
-    handshakes_sent: int = 0
-    """Number of encryption-layer datagrams sent that carried no engine packet."""
 
     def clock(self, now: float) -> float:
         """Return the reading of this process's monotonic clock at virtual time ``now``."""
