@@ -787,6 +787,19 @@ def test_a_peer_without_keys_does_not_make_up_for_a_holder_of_new_ones(status):
     assert member.is_behind
 
 
+def test_two_founders_that_have_written_keys_do_not_wait_for_each_other():
+    member = doubting("twin")
+    member.lacks_keys = True
+    member.write()
+    shared = member.planes[Scope.SHARED]
+    shared.fetch("twin", ended=None)  # the comparison of their join is still running
+    member.run(POLL, twin=DIFFERENT)
+    del shared.transfers["twin"]
+    assert member.is_behind
+    member.run(STALL_SECONDS, twin=member.catch_up.status())
+    assert not member.is_behind
+
+
 def test_a_holder_that_returns_without_keys_is_no_longer_awaited():
     member = interrupted()
     member.run(2 * PATIENCE_SECONDS, holder=EMPTY)
