@@ -238,5 +238,4 @@ class Hints(Service):
 
     def answer_untrusted(self, payload: bytes, source: str) -> bytes:
         """Refuse a request, since hints travel only in datagrams."""
-        del payload, source
         raise RequestRefusedError("the hints service takes no requests")

@@ -137,36 +137,25 @@ NEWCOMER: Final = KeyAnswer(ok=False, error="joined during the change")
 """The response recorded for a member that joined after the check phase."""
 
 
-class KeyListing:
-    """An operation that collects the key IDs of all active members.
+def key_listing(
+    host: Host,
+    locally: Callable[[KeyRequest], KeyAnswer],
+    ended: Callable[[KeyReport], None],
+    *,
+    sought: bytes,
+) -> KeyRound:
+    """Return a round, not yet started, that collects the key IDs of all active members.
 
     With a ``sought`` ID, it also collects those of the removals that they remember, and ends as
     soon as a member names that ID.
     """
 
-    def __init__(
-        self,
-        host: Host,
-        locally: Callable[[KeyRequest], KeyAnswer],
-        ended: Callable[[KeyReport], None],
-        *,
-        sought: bytes,
-    ) -> None:
-        request = KeyRequest(KeyOperation.LIST, KeyPhase.CHECK, leaked=bool(sought))
-        names = [member.name for member in host.members()]
-        self._ended = ended
-        self._round = KeyRound(host, request, names, locally, self._done, sought=sought.hex())
+    def done(answers: Mapping[str, KeyAnswer]) -> None:
+        ended(_report(KeyOperation.LIST, b"", answers))
 
-    def start(self) -> None:
-        """Send the first requests."""
-        self._round.start()
-
-    def abandon(self) -> None:
-        """Send no more requests, because the caller has cancelled."""
-        self._round.stop()
-
-    def _done(self, answers: Mapping[str, KeyAnswer]) -> None:
-        self._ended(_report(KeyOperation.LIST, b"", answers))
+    request = KeyRequest(KeyOperation.LIST, KeyPhase.CHECK, leaked=bool(sought))
+    names = [member.name for member in host.members()]
+    return KeyRound(host, request, names, locally, done, sought=sought.hex())
 
 
 class KeyChange:
@@ -224,14 +213,6 @@ class KeyChange:
         if self._checking is not None:
             self._checking.stop()
 
-    def _run_round(
-        self,
-        request: KeyRequest,
-        names: list[str],
-        done: Callable[[dict[str, KeyAnswer]], None],
-    ) -> None:
-        KeyRound(self._host, request, names, self._locally, done).start()
-
     def _active(self) -> list[str]:
         return [member.name for member in self._host.members()]
 
@@ -270,7 +251,10 @@ class KeyChange:
     def _release(self, leased: list[str]) -> None:
         """Release the leases, so that the next change need not wait for them to expire."""
         release = attrs.evolve(self._request, phase=KeyPhase.RELEASE)
-        self._run_round(release, leased, lambda _: self._end(refused=True))
+        KeyRound(self._host, release, leased, self._locally, self._released).start()
+
+    def _released(self, _answers: dict[str, KeyAnswer]) -> None:
+        self._end(refused=True)
 
     # -- commit phase -------------------------------------------------------------------
 
@@ -278,7 +262,7 @@ class KeyChange:
         """Apply the change on the members that were checked. Only this phase sends the secret."""
         self._request = attrs.evolve(self._request, phase=KeyPhase.DO, secret=self._secret)
         self._secret = b""
-        self._run_round(self._request, list(self._answers), self._committed)
+        KeyRound(self._host, self._request, self._answers, self._locally, self._committed).start()
 
     def _committed(self, answers: dict[str, KeyAnswer]) -> None:
         """End the change after the commit phase. Members that joined meanwhile count as failed."""

@@ -126,8 +126,8 @@ def decode_request_untrusted(payload: bytes) -> KeyRequest:
     """
     _version, operation_code, phase_code, change, key_id, secret, leaked = _items(payload, 7)
     try:
-        operation = KeyOperation(_integer(operation_code))
-        phase = KeyPhase(_integer(phase_code))
+        operation = KeyOperation(uint64(operation_code))
+        phase = KeyPhase(uint64(phase_code))
     except ValueError:
         raise DecodeError("field") from None
     request = KeyRequest(
@@ -223,9 +223,3 @@ def _items(payload: bytes, *counts: int) -> list[object]:
     if items[0] != KEYS_VERSION:
         raise DecodeError("version")
     return items
-
-
-def _integer(value: object) -> int:
-    if type(value) is not int:
-        raise DecodeError("field")
-    return value
