@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from trio_gossip._runtime.jobs.reports import first_of
 from trio_gossip._util.logs import get_logger
 from trio_gossip.services._jobs.hosts import Side
 from trio_gossip.services._jobs.job import matches
@@ -47,10 +48,7 @@ def describe_wait_of_writes(wait: Wait, now: float) -> str:
 
 
 def _list_hosts(wait: Wait) -> str:
-    hosts = ", ".join(wait.hosts[:HOSTS_NAMED_MAX])
-    if len(wait.hosts) > HOSTS_NAMED_MAX:
-        hosts += f" and {len(wait.hosts) - HOSTS_NAMED_MAX} more"
-    return hosts
+    return first_of(wait.hosts, HOSTS_NAMED_MAX)
 
 
 def _describe_end(wait: Wait, now: float, *, further: str) -> str:

@@ -132,7 +132,7 @@ class OnceDuty(Duty):
         elif self._has_turn and job.is_stopping:
             # The job moves before the announced attempt has begun. Without a result that has the
             # attempt's serial, the next runner would count the attempt as lost.
-            self._write(JobRecord(result=self._record.result._replace(serial=self._serial)))
+            self._write(JobRecord(result=self._record.result._replace(serial=self.serial)))
             self.abandon()
         elif self._has_turn:  # the attempt is acknowledged, and no member knows of a success
             self.is_due = True
@@ -156,8 +156,8 @@ class OnceDuty(Duty):
             lost = Result(previous.serial, outcome=RunOutcome.INTERRUPTED, since=previous.at)
             result = following(result, lost, is_failure=True)
         self._set_turn(has_turn=True)
-        self._serial = self._board.next_serial()
-        start = Start(self._serial, self._board.wall_us())
+        self.serial = self._board.next_serial()
+        start = Start(self.serial, self._board.wall_us())
         self._write(JobRecord(start=start, result=result), is_awaited=True)
 
     def begin(self, now: float) -> None:

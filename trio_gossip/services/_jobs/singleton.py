@@ -47,10 +47,10 @@ class SingletonDuty(Duty):
         board = self._board
         # This serial is drawn before the run's own, so that the run's result supersedes it.
         self._recovery_serial = board.next_serial() if self._record.result.failures else 0
-        self._serial = board.next_serial()
+        self.serial = board.next_serial()
         self._is_published = False
         # The start stays local until watch() publishes it; see PUBLISH_SECONDS.
-        board.records.merge(self.job.name, JobRecord(start=Start(self._serial, board.wall_us())))
+        board.records.merge(self.job.name, JobRecord(start=Start(self.serial, board.wall_us())))
 
     def watch(self, now: float) -> float:
         """See :class:`Duty`. Publish the start, and later the end of the job's failures."""
