@@ -75,7 +75,6 @@ class Cron(Schedule):
             raise LocalProtocolError(f"no date matches the cron expression {quoted(expression)}")
 
     def after(self, time: int) -> int:
-        """See :class:`Schedule`."""
         # Find the first matching minute whose last matching second is still to come.
         minute = self._minute_after(time - self._seconds[-1] * _SECOND)
         for second in self._seconds:

@@ -77,11 +77,9 @@ class ChangeSender(Protocol):
 
     def hurry(self, names: Iterable[str]) -> None:
         """Send some members the changes that they lack. The names are not validated."""
-        ...
 
     def hurry_all(self) -> None:
         """Start an early round, at no more than :data:`PROMPT_RATE`."""
-        ...
 
 
 class SendHints(NamedTuple):
@@ -120,7 +118,6 @@ class Hints(Service):
 
     @property
     def round_seconds(self) -> float:
-        """Return the length of a round, or 0 if the cluster is small."""
         return round_seconds(self._host.active)
 
     # -- this member's hints --------------------------------------------------------------
@@ -184,7 +181,6 @@ class Hints(Service):
     # -- other members' hints -------------------------------------------------------------
 
     def news_untrusted(self, payload: bytes, source: str) -> None:
-        """Handle a datagram."""
         try:
             message = wire.parse_untrusted(payload)
         except DecodeError:

@@ -35,14 +35,12 @@ class SingletonDuty(Duty):
         """The serial of the result that will clear the job's failures, or 0 if none is due."""
 
     def advance(self, now: float) -> float:
-        """See :class:`Duty`."""
         if self._may_take_turn:
             self._set_turn(has_turn=True)
             self.is_due = True
         return math.inf
 
     def begin(self, now: float) -> None:
-        """See :class:`Duty`."""
         super().begin(now)
         board = self._board
         # This serial is drawn before the run's own, so that the run's result supersedes it.
