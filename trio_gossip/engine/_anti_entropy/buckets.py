@@ -31,7 +31,7 @@ from trio_gossip.engine._plane import MEMBERS
 from trio_gossip.engine.membership._digest import bucket_of, id_of, mark_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Iterable, Iterator
 
     from trio_gossip._model.addresses import Address
     from trio_gossip.codec.messages import Message
@@ -109,7 +109,8 @@ class Buckets:
         sequence = context.rng.getrandbits(32)
         self._initiated.put(sequence, _Comparison(peer, ended), COMPARISONS_MAX)
         sums = _DIGESTS.pack(*context.table.tally.buckets)
-        self._send(entry.member.address, peer, [*before, BucketSums(sequence, context.name, sums)])
+        request = BucketSums(sequence, context.name, sums)
+        context.outbox.packets(entry.member.address, peer, [*before, request])
 
     def on_sums(self, message: BucketSums, source: Address) -> None:
         """Respond to a peer's digests with our entries in the differing buckets (step 2)."""
@@ -128,7 +129,7 @@ class Buckets:
             for mask, rows in self._entry_packets(differing)
         ]
         self._served.put((message.sequence, message.source), len(responses), COMPARISONS_MAX)
-        self._send(source, message.source, responses)
+        context.outbox.packets(source, message.source, responses)
 
     def _entry_packets(self, buckets: list[int]) -> list[tuple[int, bytes]]:
         """Return a bucket bitmask and the encoded entries for each packet of a response.
@@ -245,11 +246,7 @@ class Buckets:
             if (claim := self._claim_builder.current_claim(name)) is not None
         ]
         self._context.counters.increment("repair_told", len(claims))
-        self._send(address, peer, [*claims, *also])
-
-    def _send(self, address: Address, peer: str, messages: Sequence[Message]) -> None:
-        if messages:
-            self._context.outbox.packets(address, peer, messages)
+        self._context.outbox.packets(address, peer, [*claims, *also])
 
 
 def _is_newer(one: int, other: int) -> bool:

@@ -13,7 +13,7 @@ would see only a higher incarnation.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final
 
 import attrs
 
@@ -65,34 +65,6 @@ NO_GROUNDS: Final = Grounds()
 """The grounds of a change that involves no suspicion."""
 
 
-class Newcomers(Protocol):
-    """The policy for gossiping newly discovered members."""
-
-    def may_announce(self) -> bool:
-        """Return whether to gossip the member that was just discovered."""
-        ...
-
-
-class Follower(Protocol):
-    """An observer of members that join, fail or leave."""
-
-    def member_changed(self, member: Member, was: MemberState | None) -> None:
-        """Handle a member that has become active, failed or left.
-
-        ``was`` is its previous state, taken from the tombstone if it was reaped, or None if the
-        member was unknown.
-        """
-        ...
-
-
-class MemberStateKeeper(Protocol):
-    """A component that keeps state for each member in the table."""
-
-    def forget(self, name: str) -> None:
-        """Drop the state for ``name``, whose entry was reaped."""
-        ...
-
-
 class TableWriter:
     """The writer of other members' entries.
 
@@ -102,18 +74,19 @@ class TableWriter:
     policy: SuspicionPolicy
     """The suspicion policy. It is assigned after construction, because it depends on ``Claims``."""
 
-    newcomers: Newcomers
-    """The policy that keeps a burst of joins out of gossip. It is assigned after construction,
-    because it depends on anti-entropy.
+    may_announce: Callable[[], bool]
+    """Returns whether to gossip the member that was just discovered. It is assigned after
+    construction, because it depends on anti-entropy.
     """
 
-    followers: Sequence[Follower]
-    """The observers of changes, in calling order. They are assigned after construction, because
-    some of them write entries.
+    followers: Sequence[Callable[[Member, MemberState | None], None]]
+    """Called in order with a member that has become active, failed or left, and with its previous
+    state: that of the tombstone if it was reaped, or None if it was unknown. They are assigned
+    after construction, because some of them write entries.
     """
 
-    keepers: Sequence[MemberStateKeeper]
-    """The components to notify when an entry is reaped."""
+    on_reaped: Sequence[Callable[[str], None]]
+    """Called with the name of a reaped member, so that components drop their state for it."""
 
     def __init__(self, context: Context, before_arrival: Callable[[str | None], None]) -> None:
         self._context = context
@@ -188,7 +161,7 @@ class TableWriter:
         if has_joined or has_ended:
             context.members_changed()
         # A burst of joins would flood gossip, so a new member may be left to anti-entropy.
-        if update is not None and (before is not None or self.newcomers.may_announce()):
+        if update is not None and (before is not None or self.may_announce()):
             context.enqueue_broadcast(update)
         if before is not None and was_active and state is MemberState.ALIVE:
             self._notify_still_active(before, member, reason, grounds)
@@ -196,7 +169,7 @@ class TableWriter:
             self._notify(_EVENTS[state], member, reason, grounds)
         if has_joined or has_ended:
             for follower in self.followers:
-                follower.member_changed(member, was)
+                follower(member, was)
 
     def _notify_still_active(
         self, before: Member, member: Member, reason: Reason, grounds: Grounds
@@ -242,8 +215,8 @@ class TableWriter:
             context.counters.increment("tombstone_dropped")
         context.table.bury(entry, now=context.now, keep=context.config.tombstone_time)
         self.written.discard(entry.member)
-        for keeper in self.keepers:
-            keeper.forget(name)
+        for forget in self.on_reaped:
+            forget(name)
         self._notify(MemberReaped, entry.member, Reason.REAPED)
 
     # -- suspicions ---------------------------------------------------------------------
