@@ -138,7 +138,6 @@ def _has_recent_trouble(status: JobStatus, now: float, config: Config) -> bool:
 
 
 def status_of(board: Board, config: Config, name: bytes) -> JobStatus:
-    """Return the status of one job."""
     now = board.wall_us() / 1e6
     record = board.records[name]
     job = board.jobs.get(name)

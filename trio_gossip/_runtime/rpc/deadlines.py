@@ -18,8 +18,6 @@ class Deadline:
     """The time at which a call ends, with all its attempts.
 
     Args:
-        name: The name of the call.
-        seconds: Its timeout.
         explain: Returns a likely cause of the timeout, which overrides ``cause`` unless empty.
 
     Attributes:
@@ -38,7 +36,6 @@ class Deadline:
         self.cause = ""
 
     def error(self) -> CallTimeoutError:
-        """Return the error for the caller."""
         text = f"the call {self._name!r} did not end within {self.seconds:g} s"
         if self.unresponsive is not None:  # a routed call does not otherwise show whose log to read
             text = f"{self.unresponsive}: {text}"
@@ -75,7 +72,6 @@ class DeadlineTimer:
             self._sleep.deadline = deadline.at
 
     def discard(self, deadline: Deadline) -> None:
-        """Forget a deadline, if it is known."""
         self._callbacks.pop(deadline, None)
 
     async def _run(self) -> None:

@@ -90,7 +90,6 @@ def keep_slot(slots: Slots, handler: Handler) -> Callable[[], None]:
 
 
 def current_call() -> ServedCall | None:
-    """Return the call that the current handler serves."""
     return _CALL.get()
 
 

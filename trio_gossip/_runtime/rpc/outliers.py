@@ -89,7 +89,6 @@ class Outliers:
         return self._turns.get(member, 0)
 
     def record_turn(self, member: str, serial: int) -> None:
-        """Record that a member was chosen for the call with this serial number."""
         self._turns.put(member, serial, OUTLIERS_MAX)
 
     def is_avoided(self, member: str, handler: str, now: float) -> bool:

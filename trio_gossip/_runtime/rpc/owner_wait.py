@@ -38,7 +38,6 @@ class WaitingOwnerRouter(OwnerRouter):
 
     Args:
         ask: Calls one member. Given a claim callback, it waits for a slot first.
-        handler: The name of the handler that is called.
         deadline: The deadline of the call, which the caller enforces.
     """
 

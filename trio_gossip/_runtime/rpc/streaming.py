@@ -26,7 +26,6 @@ connection is taken to be blocked, and the generator continues while its window 
 
 
 def current_outlet() -> Outlet:
-    """Return the outlet of the current streaming handler."""
     call = current_call()
     assert call is not None
     assert call.outlet is not None

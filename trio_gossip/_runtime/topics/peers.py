@@ -19,5 +19,4 @@ SUBSCRIBES_TO_NOTHING: Final = b"\0"
 
 
 def has_topics(member: Member) -> bool:
-    """Return whether a member is active and supports topics."""
     return member.is_active and supports(member, TOPICS_CAPABILITY)

@@ -129,12 +129,7 @@ class Hints(Service):
         self._host.complete(token)
 
     def send(self, kind: KeyKind, roles: Mapping[str, int]) -> None:
-        """Offer keys, want them, or both. Call this only within a turn.
-
-        Args:
-            kind: What the keys name.
-            roles: The flags ``OFFER`` and ``WANT`` of each key.
-        """
+        """Offer keys, want them, or both, as their flags say. Call this only within a turn."""
         host = self._host
         allowed = OFFER | WANT
         offers = sum(1 for asked in roles.values() if asked & OFFER)

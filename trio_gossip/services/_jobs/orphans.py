@@ -38,10 +38,6 @@ class LastOffer(NamedTuple):
 class Orphans:
     """The last offers of the jobs that no member has.
 
-    Args:
-        wall_us: The wall clock, in microseconds.
-        record_of: Returns a job's record.
-
     Attributes:
         held: The last offer of each orphan, by the job's name.
     """

@@ -32,8 +32,6 @@ class Reminders:
     """The jobs with an outcome that a peer may have missed.
 
     Args:
-        tables: The peers' entries, and the records that they are owed.
-        records: The records of all jobs.
         is_fetching: Returns whether this member is fetching the writes of a finished job.
     """
 

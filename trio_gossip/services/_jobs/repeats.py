@@ -99,8 +99,6 @@ class RunWatch:
     """The search for a second runner during one local run.
 
     Args:
-        job: The job.
-        serial: The serial of the run.
         record: The job's record, after the run has entered its own start.
         has_started: Returns whether the function has been called. A run can wait for a blocked
             event loop until another member has taken the job over.
@@ -163,7 +161,6 @@ class Repeats:
     """The rules above, applied to all that a board tells its listener.
 
     Args:
-        board: The board.
         report: Called with a job's name, the repeat, and the record that shows the period.
     """
 

@@ -47,8 +47,6 @@ run may be the cause. The period is then reported as missed.
 
 
 class Action(Enum):
-    """The kinds of step."""
-
     RUN = auto()
     """Run the period. Earlier ones that have not run are missed."""
     REPEAT = auto()

@@ -41,8 +41,6 @@ class KeyRound:
     """A fan-out of one request to a set of members, which collects their responses.
 
     Args:
-        host: The engine's interface.
-        request: The request to send.
         names: The members to contact. The local member goes first, so that a request that fails
             locally is never sent.
         locally: Handles the request on the local member.
@@ -162,9 +160,6 @@ class KeyChange:
     """An operation that installs, activates or removes a key, if all active members agree.
 
     Args:
-        host: The engine's interface.
-        operation: The change to make.
-        key_id: The ID of the affected key.
         secret: The key material for an install, and otherwise empty.
         leaked: Whether to remove the key without a grace period.
         is_routine: Whether to refuse the change if a member has failed, or fails meanwhile.

@@ -64,8 +64,6 @@ class Leftovers:
     """The record of when keys were installed and removed, and its comparison with peers.
 
     Args:
-        host: The engine's interface.
-        store: The local member's keys.
         changed: Called after a key has been removed, or :attr:`deadline` has changed.
     """
 

@@ -31,7 +31,6 @@ class KeyParticipant:
     """The handler that checks and applies coordinators' requests on the local keys.
 
     Args:
-        store: The local member's keys.
         is_active: Returns whether the named member is alive or suspect. A lease is void once its
             holder is no longer active.
     """

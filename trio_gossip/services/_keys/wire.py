@@ -66,8 +66,6 @@ class KeyRequest:
     """A request from a coordinator to a participant.
 
     Attributes:
-        operation: The requested operation.
-        phase: The phase of that operation.
         change: A random ID of the change. A lease is bound to this ID and to the coordinator.
         key_id: The ID of the affected key. Empty for a listing.
         secret: The key material. It is present only in the ``DO`` phase of an install.
@@ -93,7 +91,6 @@ class Removal:
     """A key that a member has removed.
 
     Attributes:
-        key_id: The key's ID.
         grace: The seconds that remain of its grace period.
         age: The seconds since the removal, or None if the member does not know them.
     """
@@ -104,7 +101,6 @@ class Removal:
 
 
 def encode_request(request: KeyRequest) -> bytes:
-    """Encode a request."""
     return dumps(
         [
             KEYS_VERSION,

@@ -71,9 +71,7 @@ class Outlet(_End):
     """The handler's end of a stream. The handler calls ``put`` and ``wait``, the member the rest.
 
     Args:
-        number: The call's number.
         item_max: The maximum bytes of an item.
-        channel: The call's connection.
         due: The connection's outlets that have new items.
         flush: Sends the items of those outlets.
     """

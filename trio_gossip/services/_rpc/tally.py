@@ -147,7 +147,6 @@ class _Bucket:
         self.unfit = 0
 
     def counts(self) -> Counts:
-        """Return the numbers of calls, errors and refusals."""
         errors = self.unfit + sum(self.outcomes.get(outcome, 0) for outcome in ERRORS)
         refusals = sum(self.outcomes.get(outcome, 0) for outcome in REFUSALS)
         calls = sum(self.outcomes.values()) - refusals

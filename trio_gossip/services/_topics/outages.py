@@ -92,9 +92,7 @@ class TopicOutages:
     def failing(self, alive: Collection[str], now: float) -> list[FailingTopic]:
         """Return the failing topics that have a subscription, in the order of subscribing.
 
-        Args:
-            alive: The names of the members that respond to probes.
-            now: The current time.
+        ``alive`` has the names of the members that respond to probes.
         """
         self._forget_quiet(now)
         unreachable = self._unreachable_publisher(alive, now)

@@ -95,7 +95,6 @@ class Patience:
         seconds_max: The limit up to which a long round trip raises that.
         round_trip: The usual round trip to the subscriber.
         backlog: The most bytes that the subscriber may lack.
-        now: The time at which the wait begins.
     """
 
     def __init__(
