@@ -12,8 +12,9 @@ from trio_gossip import (
     QuestionRefusedError,
 )
 from trio_gossip._runtime.rpc.serf import _Batch, _QueryCall
+from trio_gossip._util.messagepack import write_map
 from trio_gossip.codec._services import SERF_SERVICE
-from trio_gossip.services._serf.wire import LEAVE, write_map
+from trio_gossip.services._serf.wire import LEAVE
 
 NAMES = [f"10.0.0.{number}" for number in range(1, 5)]
 

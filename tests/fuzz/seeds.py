@@ -30,11 +30,12 @@ from tests.services.serf.samples import STATE as SERF_STATE
 from trio_gossip._control.wire import DONE, ERROR, ROW, pack, rows_of
 from trio_gossip._model.addresses import Address
 from trio_gossip._model.members import VERSIONS_DEFAULT
+from trio_gossip._util.messagepack import write_map
 from trio_gossip.codec import messages as wire
 from trio_gossip.codec._beacon import Beacon, Kinship, encode_query, respond_untrusted
 from trio_gossip.codec._memberlist.streams import write_frame
 from trio_gossip.services._keys.wire import encode_answer
-from trio_gossip.services._serf.wire import KEY_RESPONSE, write_map
+from trio_gossip.services._serf.wire import KEY_RESPONSE
 from trio_gossip_transports._encrypted.sealing.memberlist_cipher import label_header
 
 MESSAGES = [

@@ -5,11 +5,12 @@ import math
 from tests.fuzz.sealed import KEYS
 from tests.fuzz.steps import read_steps, timed
 from tests.services.hosts import Hosts
+from trio_gossip._util.messagepack import write_map
 from trio_gossip.services._keys.service import KeyCommand
 from trio_gossip.services._keys.wire import KeyOperation
 from trio_gossip.services._serf.keys import SerfKeys
 from trio_gossip.services._serf.service import Serf
-from trio_gossip.services._serf.wire import RESPONSE, read_untrusted, write_map
+from trio_gossip.services._serf.wire import RESPONSE, read_untrusted
 from trio_gossip_transports._keyring.keyring import KEYS_MAX, Keyring
 from trio_gossip_transports._keyring.store import KeyringStore
 

@@ -57,6 +57,11 @@ def write(value: object) -> bytes:
     return packed
 
 
+def write_map(kind: int, **values: object) -> bytes:
+    """Encode a type byte and a map, whose keys keep their order. memberlist sorts them."""
+    return bytes((kind,)) + write(values)
+
+
 def read(data: bytes, *, raw: bool, arrays: int = 0) -> object:
     """Decode one flat value.
 

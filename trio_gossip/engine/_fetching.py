@@ -108,7 +108,6 @@ class Fetcher(ABC, Generic[Announcement, Content]):
 
     def _lacks(self, announcement: Announcement) -> bool:
         """Return whether the content is still missing; it may have arrived by another path."""
-        del announcement
         return True
 
     @property

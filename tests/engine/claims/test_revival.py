@@ -35,7 +35,7 @@ def test_an_unresponsive_reaped_member_stays_reaped_after_limited_pings():
     assert len(pings_to(bench)) == TRIES
     assert bench.engine.member("a") is None
     assert bench.count("return_unanswered") == 1
-    assert len(bench.engine._components.revival) == 0
+    assert len(bench.engine._components.revival._pending) == 0
     assert not bench.engine.statistics().questions
 
 
@@ -190,8 +190,8 @@ def test_the_number_of_revival_checks_is_bounded(monkeypatch):
     bench = bench_with_reaped(*names)
     accept_table(bench, *(record(name, 1 + number % 2) for number, name in enumerate(names)))
     assert bench.count("returns_full") == 2
-    assert len(bench.engine._components.revival) == 3
-    assert [name in bench.engine._components.revival for name in names].count(True) == 3
+    assert len(bench.engine._components.revival._pending) == 3
+    assert [name in bench.engine._components.revival._pending for name in names].count(True) == 3
 
 
 def test_a_revival_check_is_retried_when_the_probe_table_is_full(monkeypatch):

@@ -141,7 +141,7 @@ def test_late_ack_does_not_make_this_member_an_accuser():
     suspect_publicly(bench, "x", "a")
     bench.wait(1.0)
     bench.receive("x", late)
-    assert suspicion_of(bench, "x").accusers == ["a"]
+    assert list(suspicion_of(bench, "x").found) == ["a"]
 
 
 def test_late_ack_does_not_outweigh_a_refused_connection():

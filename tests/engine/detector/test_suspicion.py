@@ -239,5 +239,5 @@ def test_the_steps_list_only_the_stages_that_were_reached():
     steps = made.grounds(13.0).steps
     assert steps == (("probed", 4.0), ("suspected", 3.0), ("told", 1.0), ("final_ping", 0.5))
     assert made.grounds(0.0).steps[0] == ("probed", 0.0)
-    assert made.accusers == ["n0"]
+    assert list(made.found) == ["n0"]
     assert made.grounds(13.0).testimony == (("n0", SILENT),)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import binascii
 import re
 import secrets
 from contextlib import suppress
@@ -65,7 +64,7 @@ class Key:
         plain = text.strip().strip("\ufeff\"' ").rstrip("=")
         try:
             secret = base64.b64decode(plain + "=" * (-len(plain) % 4), validate=True)
-        except (binascii.Error, ValueError):
+        except ValueError:
             raise ValueError("a key must be base64 of 16, 24 or 32 bytes") from None
         return cls(secret)
 

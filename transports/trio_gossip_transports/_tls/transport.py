@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final, Literal
 
@@ -127,8 +128,8 @@ class TLSTransport(TransportWrapper[TLSStatistics]):
         self._opened = 0
         self._reloads = 0
         self._running_handshakes = 0
-        self._dial_faults: dict[str, int] = {}
-        self._accept_faults: dict[str, int] = {}
+        self._dial_faults: Counter[str] = Counter()
+        self._accept_faults: Counter[str] = Counter()
         self._throttle = LogThrottle(LOG_INTERVAL_SECONDS)
         self._expiry = Expiry(ends_of(server_context))
         self._accepter = TLSAccepter(
@@ -266,7 +267,7 @@ class TLSTransport(TransportWrapper[TLSStatistics]):
                 )
             await _end_if(stream, replaced=context is not self._client_context)
         except HandshakeError as error:
-            _count(self._dial_faults, error)
+            self._dial_faults[error.fault.value] += 1
             peer = str(address) if peer_name is None else f"{address} ({peer_name})"
             self._log_throttled(peer, error)
             raise DialError(error.failure, f"{peer} {error}") from error
@@ -301,7 +302,7 @@ class TLSTransport(TransportWrapper[TLSStatistics]):
         return True
 
     def _accept_failed(self, source: Address, error: HandshakeError) -> None:
-        _count(self._accept_faults, error)
+        self._accept_faults[error.fault.value] += 1
         # Probes and searches only test whether the port is open, and then reset or close.
         if error.fault not in (TLSFault.BROKEN, TLSFault.CLOSED):
             self._log_throttled(str(source), error)
@@ -336,11 +337,6 @@ class TLSTransport(TransportWrapper[TLSStatistics]):
                 await self._pool.aclose()
         finally:
             await self.inner.aclose()
-
-
-def _count(faults: dict[str, int], error: HandshakeError) -> None:
-    kind = error.fault.value
-    faults[kind] = faults.get(kind, 0) + 1
 
 
 async def _end_if(stream: TLSStream, *, replaced: bool) -> None:

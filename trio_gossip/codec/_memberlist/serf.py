@@ -51,5 +51,4 @@ class SerfCodec(MemberlistCodec):
 
     def stream_decoder(self, *, accepted: bool) -> StreamReader:
         """Return a new stream decoder that keeps Serf's push/pull state."""
-        del accepted
         return StreamReader(self._name, state_max=STATE_BYTES_MAX)

@@ -96,12 +96,10 @@ class SuspicionPolicy(ABC):
 
         Return False to have the caller take the verdict over, as memberlist always does.
         """
-        del claim, entry
         return False
 
     def refutation_recipients(self, claim: Suspect) -> tuple[str, ...]:
         """Return the names of the members that get our refutation of ``claim`` directly."""
-        del claim
         return ()
 
     def shown(self, member: Member) -> Member:

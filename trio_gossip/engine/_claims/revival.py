@@ -133,13 +133,6 @@ class RevivalCheck:
         """The ``life`` of each member that failed soon after it joined, by name."""
         self._next = -math.inf
 
-    def __contains__(self, name: str) -> bool:
-        """Return whether ``name`` is being checked."""
-        return name in self._pending
-
-    def __len__(self) -> int:
-        return len(self._pending)
-
     # -- claims about failed and reaped members -----------------------------------------
 
     def on_stale_claim(self, claim: Alive, address: Address, origin: ClaimOrigin) -> None:

@@ -117,11 +117,6 @@ class GradedSuspicion(BaseSuspicion):
         return classify(self.found, self.wanted)
 
     @property
-    def accusers(self) -> list[str]:
-        """Return the names of the accusers, in order of arrival."""
-        return list(self.found)
-
-    @property
     def confirmations(self) -> int:
         """Return the number of independent accusers besides the first."""
         return len(self.found) - 1

@@ -52,10 +52,7 @@ class _ReorderBuffer:
     epoch: int
     next_counter: int = 1
     check_at: float = math.inf
-    held: dict[int, tuple[bytes, float]] = attrs.field(init=False)
-
-    def __attrs_post_init__(self) -> None:
-        self.held = {}
+    held: dict[int, tuple[bytes, float]] = attrs.Factory(dict[int, tuple[bytes, float]])
 
     @property
     def since(self) -> float:

@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
 from trio_gossip._model.errors import LocalProtocolError, LocalUnavailableError
+from trio_gossip._util.messagepack import write_map
 from trio_gossip.codec._base import DecodeError
 from trio_gossip.codec._memberlist import fields
 from trio_gossip.codec._memberlist.serf import SERF_KEYS
@@ -20,7 +21,7 @@ from trio_gossip.services._keys.report import KeyAnswer, KeyChangeError, KeyRepo
 from trio_gossip.services._keys.service import KeyCommand
 from trio_gossip.services._keys.wire import KeyOperation
 from trio_gossip.services._serf.queries import INTERNAL, Ask
-from trio_gossip.services._serf.wire import KEY_REQUEST, KEY_RESPONSE, read_map, write_map
+from trio_gossip.services._serf.wire import KEY_REQUEST, KEY_RESPONSE, read_map
 
 if TYPE_CHECKING:
     from trio_gossip._model.keystore import KeyStore
@@ -71,7 +72,6 @@ class SerfKeys(Service):
 
     def answer_untrusted(self, payload: bytes, source: str) -> bytes:
         """Refuse the request, because Serf's protocol has no requests over streams."""
-        del payload, source
         raise RequestRefusedError("Serf members do not accept stream requests")
 
     # -- responding ---------------------------------------------------------------------

@@ -16,6 +16,7 @@ import attrs
 
 from trio_gossip._model.errors import LocalProtocolError, LocalUnavailableError
 from trio_gossip._model.members import MemberState
+from trio_gossip._util.messagepack import write_map
 from trio_gossip.codec._base import DecodeError
 from trio_gossip.codec._memberlist.fields import pack_host
 from trio_gossip.engine._service import MOMENT
@@ -31,7 +32,6 @@ from trio_gossip.services._serf.wire import (
     Query,
     Relayed,
     Response,
-    write_map,
     write_query,
     write_relayed,
     write_response,

@@ -11,19 +11,11 @@ from typing import Final, TypeAlias, TypeVar
 
 import attrs
 
-from trio_gossip._util.messagepack import OutOfData, UnpackException, unpacker
+from trio_gossip._util.messagepack import OutOfData, UnpackException, unpacker, write_map
 from trio_gossip.codec._base import DecodeError
 from trio_gossip.codec._memberlist import fields
 from trio_gossip.codec._memberlist.fields import RawMap
-from trio_gossip.services._serf.wire import (
-    STATE,
-    Intent,
-    UserEvent,
-    event_of,
-    intent_of,
-    time_of,
-    write_map,
-)
+from trio_gossip.services._serf.wire import STATE, Intent, UserEvent, event_of, intent_of, time_of
 
 CHUNK_BYTES: Final = 64 * 1024
 """Bytes of a state that are fed to the decoder at a time. A single value may be at most twice this

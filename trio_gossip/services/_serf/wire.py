@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias, cast
 
 import attrs
 
-from trio_gossip._util.messagepack import OutOfData, UnpackException, read, unpacker, write
+from trio_gossip._util.messagepack import OutOfData, UnpackException, read, unpacker, write_map
 from trio_gossip.codec._base import DecodeError
 from trio_gossip.codec._memberlist import fields
 from trio_gossip.codec._memberlist.fields import RawMap
@@ -138,16 +138,10 @@ def read_map(data: bytes) -> RawMap:
         DecodeError: The data is not a valid map.
     """
     try:
-        return fields.as_map(read(data, raw=True, arrays=FILTERS_MAX))
-    except DecodeError:
-        raise
+        value = read(data, raw=True, arrays=FILTERS_MAX)
     except ValueError:
         raise DecodeError("msgpack") from None
-
-
-def write_map(kind: int, **values: object) -> bytes:
-    """Encode a message of type ``kind`` with the given fields."""
-    return bytes((kind,)) + write(values)
+    return fields.as_map(value)
 
 
 def write_intent(intent: Intent) -> bytes:

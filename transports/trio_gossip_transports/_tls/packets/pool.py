@@ -149,7 +149,6 @@ class PacketPool:
         self._accepted = 0
         self._dropped: Counter[str] = Counter()
         self._closed: Counter[str] = Counter()
-        self._is_closed = False
         self._scope = trio.CancelScope()
         self._ended = trio.Event()
         self._nursery: ProtectedNursery | None = None
