@@ -17,7 +17,7 @@ from trio_gossip._control.page_token import PageToken
 from trio_gossip._model.addresses import Address
 from trio_gossip._util.white_space import to_white_space
 from trio_gossip.web import serve_page
-from trio_gossip.web._app import STREAMS_MAX, Site
+from trio_gossip.web._app import STREAMS_MAX, Site, _StreamEndpoint
 from trio_gossip.web._auth import AccessGuard
 from trio_gossip.web._serve import Web
 from trio_gossip_transports import MemoryNetwork
@@ -175,10 +175,14 @@ async def test_a_token_link_sets_a_cookie_and_redirects_without_the_token(gossip
         assert (await enter(7980, TOKEN, "/explain"))[2] == "./explain?name=b+c"
 
 
+def stream_request(query=""):
+    return {"type": "http", "method": "GET", "path": "/stream", "query_string": query.encode()}
+
+
 @pytest.mark.long
 async def test_the_event_stream_sends_member_events_and_state_changes(gossip_network):
     async with gossip_network.clusters("a", "b") as (a, b):
-        site = Site(a, "")
+        stream = _StreamEndpoint(a)
         sender, receiver = trio.open_memory_channel(100)
         gone = trio.Event()
 
@@ -195,7 +199,7 @@ async def test_the_event_stream_sends_member_events_and_state_changes(gossip_net
                     return
 
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(site.stream, receive, send)
+            nursery.start_soon(stream, stream_request(), receive, send)
             headers = dict((await receiver.receive())["headers"])
             assert headers[b"x-accel-buffering"] == b"no"  # otherwise nginx buffers the stream
             b.shared.set("leader", b"b")
@@ -203,12 +207,12 @@ async def test_the_event_stream_sends_member_events_and_state_changes(gossip_net
             b.update_tags({"role": "idle"})
             await until(b'"member_updated"')
             await until(b": still here")
-            site._streams = STREAMS_MAX
-            nursery.start_soon(site.stream, receive, send)
+            stream._clients = STREAMS_MAX
+            nursery.start_soon(stream, stream_request(), receive, send)
             await until(b"too many stream clients")
-            site._streams = 1
+            stream._clients = 1
             gone.set()
-        assert site._streams == 0
+        assert stream._clients == 0
 
 
 @pytest.mark.long
@@ -221,7 +225,7 @@ async def test_the_event_stream_reports_a_binary_value_and_its_removal(gossip_ne
             record = json.loads((await receiver.receive())["body"].removeprefix(b"data: "))
             return {name: field for name, field in record.items() if name.startswith("value")}
 
-        nursery.start_soon(Site(a, "").stream, trio.sleep_forever, sender.send)
+        nursery.start_soon(Site(a, "").app, stream_request(), trio.sleep_forever, sender.send)
         await receiver.receive()  # the headers
         keys = getattr(b, plane)
         keys.set("blob", b"\xff")
@@ -240,7 +244,7 @@ async def test_the_event_stream_sends_many_keys_in_few_writes_of_bounded_size(go
         for key in keys:
             a.shared.set(key, b"x" * 1000)
         sender, receiver = trio.open_memory_channel(100)
-        nursery.start_soon(Site(a, "").stream, trio.sleep_forever, sender.send)
+        nursery.start_soon(Site(a, "").app, stream_request(), trio.sleep_forever, sender.send)
         await gossip_network.run_for(1)
         sender.close()
         _, *writes = [message.get("body") async for message in receiver]
@@ -260,13 +264,12 @@ async def test_events_keep_the_marks_of_unset_fields_unless_they_are_for_people(
     async with gossip_network.clusters("a", "b") as (a, b), trio.open_nursery() as nursery:
         site = Site(a, "")
         sender, receiver = trio.open_memory_channel(100)
-        scope = {"type": "http", "method": "GET", "path": "/stream", "query_string": query.encode()}
 
         async def next_record():
             return json.loads((await receiver.receive())["body"].removeprefix(b"data: "))
 
         nursery.start_soon(site.keep_events)
-        nursery.start_soon(site.app, scope, trio.sleep_forever, sender.send)
+        nursery.start_soon(site.app, stream_request(query), trio.sleep_forever, sender.send)
         await receiver.receive()  # the headers
         b.shared.set("flag", marked)
         assert (await next_record())["value"] == expected

@@ -98,7 +98,8 @@ async def test_a_worker_that_hangs_is_reported_and_gets_only_one_request(monkeyp
             patch.setattr(_workers, "SCRAPE_SECONDS", 0.01)
             for _ in range(3):
                 assert await scrape(http) == {"a": 1, "other": 0}
-        assert await stream.receive_some() == bytes([_workers._WANTS_METRICS | _workers._IS_DEPUTY])
+        flags = _workers.Report.METRICS.value | _workers._IS_DEPUTY
+        assert await stream.receive_some() == bytes([flags])
         await stream.aclose()
         await wait_for(http, {"a": 1})
 

@@ -35,16 +35,11 @@ def timed_record(event: Event | DroppedPayload, unix_time: float, *, has_payload
         event = drop_payload(event)
 
     record: Record = {"time": round(unix_time, 3)}
-    match event:
-        case DroppedPayload():
-            record |= event_record(event.message)
-            record["size"] = event.size
-            record["payload_dropped"] = True
-        case MessageReceived():
-            record |= event_record(event)
-            record["size"] = len(event.payload)
-        case _:
-            record |= event_record(event)
+    if isinstance(event, DroppedPayload):
+        return record | event_record(event.message) | {"size": event.size, "payload_dropped": True}
+    record |= event_record(event)
+    if isinstance(event, MessageReceived):
+        record["size"] = len(event.payload)
     if isinstance(event, MemberEvent):
         record["member"]["version"] = release_of(event.member)
     return record
