@@ -12,6 +12,8 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
+import attrs
+
 from trio_gossip._util.time_slice import TimeSlice
 
 if TYPE_CHECKING:
@@ -45,6 +47,7 @@ class HeldName(str):
         return str, (super().__str__(),)
 
 
+@attrs.define(eq=False, weakref_slot=False)
 class LocalChannel:
     """A channel that this process reads. The router's lock protects it.
 
@@ -61,28 +64,15 @@ class LocalChannel:
         time_slice: Tells when those calls have to let their loop turn.
     """
 
-    __slots__ = (
-        "capacity",
-        "groups",
-        "held",
-        "name",
-        "queue",
-        "receivers",
-        "size",
-        "time_slice",
-        "waiters",
-    )
-
-    def __init__(self, name: str, held: HeldName, capacity: int) -> None:
-        self.name = name
-        self.held = weakref.ref(held)
-        self.capacity = capacity
-        self.queue: deque[tuple[float, bytes]] = deque()
-        self.size = 0
-        self.receivers = 0
-        self.groups: set[str] = set()
-        self.waiters: list[asyncio.Future[None]] = []
-        self.time_slice = TimeSlice()
+    name: str
+    held: weakref.ref[HeldName]
+    capacity: int
+    queue: deque[tuple[float, bytes]] = attrs.Factory(deque[tuple[float, bytes]])
+    size: int = 0
+    receivers: int = 0
+    groups: set[str] = attrs.Factory(set[str])
+    waiters: list[asyncio.Future[None]] = attrs.Factory(list["asyncio.Future[None]"])
+    time_slice: TimeSlice = attrs.Factory(TimeSlice)
 
     def pop(self) -> bytes:
         """Remove and return the body of the oldest message."""

@@ -17,6 +17,7 @@ import math
 import secrets
 import threading
 import time
+import weakref
 from collections import OrderedDict
 from contextlib import suppress
 from itertools import islice
@@ -135,7 +136,7 @@ class Router:
                 self._make_room()
             if self._subscription is None:
                 self._subscribe()
-            channel = LocalChannel(name, held, capacity)
+            channel = LocalChannel(name, weakref.ref(held), capacity)
             self._channels[name] = channel
             self._keep(channel)
         return held
