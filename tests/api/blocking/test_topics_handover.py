@@ -65,9 +65,8 @@ async def test_a_burst_from_a_thread_does_not_wait_for_the_member_and_wakes_it_o
     me = await ScriptedCluster.start(nursery)
     me.features.topics.load()
     posted = []
-    proxy = TopicsProxy()
-    proxy._thread = SimpleNamespace(check_running=lambda: None, soon=posted.append)
-    proxy._inside = me.cluster
+    thread = SimpleNamespace(check_running=lambda: None, soon=posted.append)
+    proxy = TopicsProxy(thread, me.cluster, None)
     for _ in range(3):
         proxy.publish("t", b"")
     (flush,) = posted

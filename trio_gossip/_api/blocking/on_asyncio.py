@@ -6,7 +6,7 @@ So ``isinstance``, ``help`` and the tools that follow ``__wrapped__`` all lead t
 
 from __future__ import annotations
 
-from functools import cached_property, update_wrapper
+from functools import update_wrapper
 from inspect import getattr_static, iscoroutinefunction
 from types import FunctionType, MethodType
 from typing import Any
@@ -31,15 +31,11 @@ class AsyncioCluster(ClusterProxy):
     """See :class:`Cluster`."""
 
     _expiring_proxy = AsyncioExpiring
+    _keys_proxy = AsyncioKeys
 
     @property  # type: ignore[misc]  # read-only
     def __class__(self) -> type:  # pyright: ignore[reportIncompatibleMethodOverride]
         return Cluster
-
-    @cached_property
-    def keys(self) -> BlockingKeys:
-        """See :attr:`Cluster.keys`."""
-        return AsyncioKeys(self._thread, self._inside.keys, self._backend)
 
 
 class _AsyncMethod:

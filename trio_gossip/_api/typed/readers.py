@@ -62,17 +62,33 @@ class _Closing(Decoding[Item_co], Closing):
         self._inner.close()
 
 
+class DecodedReplies(Decoding[tuple[str, Value]]):
+    """The responses of ``ask_all``. One for which ``load`` raises AnswerError counts as missing."""
+
+    def __init__(self, replies: Any, load: Callable[[bytes], Value]) -> None:
+        super().__init__(replies)
+        self._load = load
+        self._invalid: dict[str, AnswerError] = {}
+
+    def _decode(self, item: tuple[str, bytes]) -> tuple[str, Value] | None:
+        member, payload = item
+        try:
+            return member, self._load(payload)
+        except AnswerError as error:
+            # A copy, because the tracebacks of the error and its context refer to this object.
+            self._invalid[member] = AnswerError(*error.args)
+            return None
+
+
 @exported_from("trio_gossip")
-class TypedReplies(Decoding[tuple[str, Value]]):
+class TypedReplies(DecodedReplies[Value]):
     """An iterator of member names and responses, from :meth:`Cluster.ask_all` with a `Call`."""
 
     def __init__(
         self, replies: Any, call: Call[Any, Value], on_unfit: Callable[[str], None]
     ) -> None:
-        super().__init__(replies)
+        super().__init__(replies, lambda payload: call._load_response(payload, on_unfit))
         self._call = call
-        self._on_unfit = on_unfit
-        self._invalid: dict[str, Exception] = {}
 
     @property
     def missing(self) -> dict[str, Exception | None]:
@@ -81,15 +97,6 @@ class TypedReplies(Decoding[tuple[str, Value]]):
             name: self._call._as_declared(error) if isinstance(error, AnswerError) else error
             for name, error in self._inner.missing.items()
         } | self._invalid
-
-    def _decode(self, item: tuple[str, bytes]) -> tuple[str, Value] | None:
-        member, payload = item
-        try:
-            return member, self._call._load_response(payload, self._on_unfit)
-        except AnswerError as error:
-            # A copy, because the tracebacks of the error and its context refer to this object.
-            self._invalid[member] = AnswerError(*error.args)
-            return None
 
 
 @exported_from("trio_gossip")
