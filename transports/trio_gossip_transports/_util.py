@@ -2,12 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import trio
-
-if TYPE_CHECKING:
-    from types import TracebackType
 
 
 class ConflictDetector:
@@ -28,10 +23,5 @@ class ConflictDetector:
             raise trio.BusyResourceError(self._message)
         self._busy = True
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, kind: object, error: object, traceback: object) -> None:
         self._busy = False

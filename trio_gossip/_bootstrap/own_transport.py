@@ -14,8 +14,6 @@ from trio_gossip.transport import Transport
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-SOCKET_ARGUMENTS: Final = ("bind",)
-"""The arguments that apply only to a member that opens its own sockets."""
 
 _EXPECTED: Final = (
     "transport must be an async function that opens a Transport,"
@@ -25,7 +23,7 @@ _EXPECTED: Final = (
 
 def replaced_arguments(arguments: Mapping[str, Any]) -> tuple[str, ...]:
     """Return the names of the arguments that cannot apply to a member with these ``arguments``."""
-    return () if arguments.get("transport") is None else SOCKET_ARGUMENTS
+    return () if arguments.get("transport") is None else ("bind",)
 
 
 def check_transport(explicit: Mapping[str, Any]) -> None:

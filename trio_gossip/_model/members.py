@@ -90,16 +90,7 @@ class Versions:
 
     def pack(self) -> bytes:
         """Return the six values as six bytes, in declaration order."""
-        return bytes(
-            (
-                self.protocol_min,
-                self.protocol_max,
-                self.protocol,
-                self.user_min,
-                self.user_max,
-                self.user,
-            )
-        )
+        return bytes(attrs.astuple(self))
 
 
 VERSIONS_DEFAULT: Final = Versions().pack()

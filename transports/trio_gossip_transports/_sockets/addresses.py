@@ -43,9 +43,7 @@ def parse_literal(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | 
         return None
 
 
-async def look_up(
-    host: str, port: int, *, family: int = 0, flags: int = 0
-) -> list[tuple[int, SocketAddress]]:
+async def look_up(host: str, port: int, *, flags: int = 0) -> list[tuple[int, SocketAddress]]:
     """Resolve a host to (family, socket address) pairs, best first.
 
     A name is resolved in a thread; an IP literal is resolved immediately.
@@ -55,11 +53,11 @@ async def look_up(
         ValueError: ``host`` is not a valid host name (a UnicodeError).
     """
     try:
-        found = await getaddrinfo(host, port, family=family, flags=flags)
+        found = await getaddrinfo(host, port, flags=flags)
     except RuntimeError as error:  # the host's thread limit prevents a resolver thread
         raise OSError(errno.EAGAIN, f"cannot look up {host!r}: {error}") from error
     # The other address type, (int, bytes), occurs only in Python builds without IPv6.
-    return [(found_family, cast("SocketAddress", raw)) for found_family, _, _, _, raw in found]
+    return [(family, cast("SocketAddress", raw)) for family, _, _, _, raw in found]
 
 
 class AddressBook:

@@ -28,7 +28,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from trio_gossip_transports._keyring.keyring import Keyring, KeyringSnapshot
+    from trio_gossip_transports._keyring.keyring import Keyring
 
 LABEL: Final = 0xF4
 """First byte of the unencrypted label header, ``F4 | length 1 | label``, which comes first."""
@@ -67,11 +67,9 @@ class MemberlistCipher:
         self._entropy = entropy
         self._read_keyring()
 
-    def _read_keyring(self) -> KeyringSnapshot:
-        ring = self._keyring.snapshot
-        self._ring = ring
-        self._ciphers = [AESGCM(key.secret) for key in ring.keys]
-        return ring
+    def _read_keyring(self) -> None:
+        self._ring = self._keyring.snapshot
+        self._ciphers = [AESGCM(key.secret) for key in self._ring.keys]
 
     def seal(self, data: bytes, associated: bytes) -> bytes:
         """Encrypt with a fresh random nonce.
