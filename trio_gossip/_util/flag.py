@@ -18,7 +18,6 @@ class Flag:
         """A held lock for each waiting thread, which waits by acquiring it again."""
 
     def is_set(self) -> bool:
-        """Return whether the flag is set."""
         return self._is_set
 
     def set(self) -> None:

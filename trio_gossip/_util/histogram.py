@@ -40,10 +40,8 @@ class Durations:
         self._total = 0.0
 
     def record(self, seconds: float) -> None:
-        """Add one sample."""
         self._counts[bisect_left(BOUNDS, seconds)] += 1
         self._total += seconds
 
     def snapshot(self) -> Histogram:
-        """Return the samples so far as an immutable histogram."""
         return Histogram(BOUNDS, tuple(self._counts), self._total)

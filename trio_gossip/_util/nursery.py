@@ -57,22 +57,18 @@ class ProtectedNursery:
 
     @property
     def cancel_scope(self) -> trio.CancelScope:
-        """Return the scope around the nursery's block and tasks."""
         return self._nursery.cancel_scope
 
     @property
     def child_tasks(self) -> frozenset[trio.lowlevel.Task]:
-        """Return the tasks that have not ended."""
         return self._nursery.child_tasks
 
     def start_soon(
         self, function: Callable[[*Arguments], Awaitable[object]], *args: *Arguments
     ) -> None:
-        """Start a task, as :meth:`trio.Nursery.start_soon` does."""
         self._nursery.start_soon(_run_protected, function, *args, name=function)
 
     async def start(self, function: Callable[..., Awaitable[object]], *args: object) -> Any:
-        """Start a task and wait until it is ready, as :meth:`trio.Nursery.start` does."""
         return await self._nursery.start(_run_protected, function, *args, name=function)
 
 

@@ -12,17 +12,9 @@ The engine adds lifelines (idle streams that close when a process dies), evidenc
 timeouts that adapt to round-trip times, digests that trigger anti-entropy, and a clock that skips
 the stalls of the local process.
 
-The sans-IO contract:
-
-- The engine performs no I/O and never blocks. It imports no trio, sockets or clocks, and draws
-  random numbers only from the generator that it is given.
-- A *driver* passes in received bytes, commands and the current time. Each such call is a *turn*,
-  and returns a list of outputs that the driver must perform in order.
-- The driver calls ``handle_timeout`` when ``next_deadline`` is reached.
-- The same configuration, random seed and inputs produce the same outputs, byte for byte.
-- Malformed network input is counted and dropped. It never raises an exception.
-
-:class:`Engine` states the contract in full.
+The engine imports no trio, sockets or clocks. A *driver* passes in received bytes, commands and the
+current time, and performs the outputs of each such call in order. :class:`Engine` states the
+contract.
 """
 
 from trio_gossip.engine._core import Engine

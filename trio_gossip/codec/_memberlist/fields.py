@@ -36,12 +36,10 @@ class MappedAddress(Address):
 
 
 def as_map(value: object) -> RawMap:
-    """Validate that a value is a map."""
     return cast("RawMap", value) if type(value) is dict else reject()
 
 
 def reject() -> NoReturn:
-    """Raise the ``DecodeError`` for an invalid field."""
     raise DecodeError("field")
 
 

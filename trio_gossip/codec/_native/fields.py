@@ -41,21 +41,18 @@ def _reject() -> NoReturn:
 
 
 def uint8(value: object) -> int:
-    """Validate an unsigned 8-bit integer."""
     if type(value) is not int or not 0 <= value <= 255:
         _reject()
     return value
 
 
 def uint32(value: object) -> int:
-    """Validate an unsigned 32-bit integer."""
     if type(value) is not int or not 0 <= value <= _UINT32_MAX:
         _reject()
     return value
 
 
 def uint64(value: object) -> int:
-    """Validate an unsigned 64-bit integer."""
     if type(value) is not int or not 0 <= value <= _UINT64_MAX:
         _reject()
     return value
@@ -133,7 +130,6 @@ def data(value: object, limit: int) -> bytes:
 
 
 def meta(value: object) -> bytes:
-    """Validate a member's metadata."""
     return data(value, META_BYTES_MAX)
 
 
@@ -145,7 +141,6 @@ def versions(value: object) -> bytes:
 
 
 def flag(value: object) -> bool:
-    """Validate a boolean."""
     if type(value) is not bool:
         _reject()
     return value

@@ -58,11 +58,7 @@ _SUM_LIMIT: Final = 1 + PLANES_MAX * _PLANE_BYTES
 
 
 def ping_summary(value: object) -> bytes:
-    """Validate the summary of a ping.
-
-    Raises:
-        DecodeError: The value is not a string of eight bytes.
-    """
+    """Validate the summary of a ping."""
     summary = fields.data(value, SUMMARY_BYTES)
     if len(summary) != SUMMARY_BYTES:
         raise DecodeError("field")

@@ -292,15 +292,12 @@ class MemberPlane:
 
     @property
     def changed_at(self) -> float:
-        """Return the engine time at which the digest last changed."""
         return self._context.table.tally.changed_at
 
     def explain(self, difference: int) -> list[Message]:
-        """Return claims about the members whose recent changes add up to a digest difference."""
         names = self._context.table.tally.log.explain(difference)
         claims = map(self._claim_builder.current_claim, names)
         return [claim for claim in claims if claim is not None]
 
     def reconcile(self, peer: str, ended: Ended) -> None:
-        """Start a bucket comparison with ``peer``."""
         self._buckets.start(peer, ended)

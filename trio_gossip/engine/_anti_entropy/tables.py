@@ -111,7 +111,6 @@ class TableReader:
         return frame.count == len(self.records) == len(self._names)
 
     def find(self, name: str) -> Record | None:
-        """Return the record of the member called ``name``, or None."""
         for record in self.records:
             if record.name == name:
                 return record

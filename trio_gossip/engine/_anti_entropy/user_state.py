@@ -39,7 +39,6 @@ class UserState:
         self.owner.request_snapshot()
 
     def supply(self, snapshot: bytes, *, is_outdated: bool) -> None:
-        """Continue the exchanges that wait."""
         self.snapshot_bytes = len(snapshot)
         waiting, self._waiting = self._waiting, []
         for exchange, send in waiting:

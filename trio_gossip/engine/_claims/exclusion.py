@@ -70,7 +70,6 @@ class Exclusion:
         series.accusers.put(accuser, None, ACCUSERS_MAX)
 
     def pinged(self, peer: str) -> None:
-        """Record that a ping from ``peer`` has arrived."""
         # Another peer's ping proves nothing: it may come from this side of a firewall.
         if self._series is not None and peer in self._series.accusers:
             self._series = None

@@ -17,11 +17,9 @@ class HostIndex:
         self._names: dict[str, dict[str, None]] = {}
 
     def names_on(self, host: str) -> Iterable[str]:
-        """Return the names of a host's members."""
         return self._names.get(host, ())
 
     def add(self, member: Member) -> None:
-        """Add a member."""
         self._names.setdefault(member.address.host, {})[member.name] = None
 
     def discard(self, member: Member) -> None:

@@ -153,12 +153,10 @@ class Reach:
         return self._context.traits.has_services
 
     def stop(self) -> None:
-        """Stop checking."""
         self._end_round()
         self._context.timers.cancel(("reach", 0))
 
     def pinged(self, name: str, source: Address) -> None:
-        """Record an inbound ping."""
         self._pinged.put(name, (self._context.now, source), CALLERS_MAX)
 
     # -- requests -----------------------------------------------------------------------

@@ -108,7 +108,6 @@ class GradedSuspicion(BaseSuspicion):
 
     @property
     def private(self) -> bool:
-        """Return whether the suspicion has not been gossiped yet."""
         return self.stage is SuspicionStage.PRIVATE
 
     @property
@@ -183,7 +182,6 @@ class GradedSuspicion(BaseSuspicion):
         return Suspect(self.incarnation, name, accuser, int(evidence), age, tuple(rest))
 
     def grounds(self, now: float) -> Grounds:
-        """Return the details of this suspicion for a membership event."""
         steps = [
             ("probed", self.probed),
             ("suspected", self.started),

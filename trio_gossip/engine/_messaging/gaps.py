@@ -1,7 +1,6 @@
 """Recovery of missed broadcasts by negative acknowledgement.
 
-A receiver detects a loss as a gap in the origin's sequence numbers, and asks the origin to
-retransmit. memberlist has no such recovery.
+memberlist has no such recovery.
 """
 
 from __future__ import annotations
@@ -135,15 +134,12 @@ class GapRecovery(Service):
         self._shares: dict[str, TokenBucket] = {}
 
     def attach(self, host: Host) -> None:
-        """Store the host. See :class:`Service`."""
         self._host = host
 
     def call(self, command: object, token: int) -> None:
-        """Reject the command, because this service has none."""
         raise LocalProtocolError("the gap recovery service has no commands")
 
     def answer_untrusted(self, payload: bytes, source: str) -> bytes:
-        """Refuse a request on a stream, because this service uses only packets."""
         raise RequestRefusedError("this service answers in packets")
 
     # -- the sender ---------------------------------------------------------------------
@@ -212,7 +208,6 @@ class GapRecovery(Service):
         return share.try_acquire(self._context.now) and self._resends.try_acquire(self._context.now)
 
     def forget(self, name: str) -> None:
-        """Drop the rate limiter of a member that was reaped."""
         self._shares.pop(name, None)
 
     def _find(self, epoch: int, counter: int) -> Broadcast | Announce | None:

@@ -38,11 +38,9 @@ class StreamGossip(Service):
         self._in_flight = 0
 
     def attach(self, host: Host) -> None:
-        """Store the host. See :class:`Service`."""
         self._host = host
 
     def call(self, command: object, token: int) -> None:
-        """Reject the command, because this service has none."""
         raise LocalProtocolError("the stream gossip service has no commands")
 
     def carry(self, member: Member, packet: bytes) -> bool:

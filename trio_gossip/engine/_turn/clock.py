@@ -85,5 +85,4 @@ class StallClock:
         return now - self._offset, late
 
     def to_driver_time(self, time: float) -> float:
-        """Convert an engine time to the driver's time."""
         return time + self._offset

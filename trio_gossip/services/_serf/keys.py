@@ -71,7 +71,6 @@ class SerfKeys(Service):
         self._host = host
 
     def answer_untrusted(self, payload: bytes, source: str) -> bytes:
-        """Refuse the request, because Serf's protocol has no requests over streams."""
         raise RequestRefusedError("Serf members do not accept stream requests")
 
     # -- responding ---------------------------------------------------------------------

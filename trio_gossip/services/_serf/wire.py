@@ -158,7 +158,6 @@ def write_event(event: UserEvent) -> bytes:
 
 
 def write_query(query: Query) -> bytes:
-    """Encode a query."""
     return write_map(
         QUERY,
         Addr=fields.pack_host(query.address),

@@ -42,7 +42,6 @@ class LinkTable:
 
     @property
     def all(self) -> tuple[PacketLink, ...]:
-        """Return all links."""
         return (*self._dialled, *self._accepted)
 
     def find(self, address: Address, name: str | None) -> PacketLink | None:
@@ -94,7 +93,6 @@ class LinkTable:
             self._at.pop(link.address, None)
 
     def clear(self) -> None:
-        """Remove all links."""
         for view in (self._at, self._dialled, self._accepted):
             view.clear()
 
