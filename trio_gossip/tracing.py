@@ -109,9 +109,7 @@ class _Span:
     def end(self, outcome: str, error: BaseException | None = None) -> None:
         """Record the outcome and end the span. Only the first call counts.
 
-        Args:
-            outcome: How the call or run has ended. For a caller's span, ``error`` overrides it.
-            error: The exception that has ended the call or run, if any.
+        For a caller's span, ``error`` overrides ``outcome``.
         """
         if self._has_ended or not self._span.is_recording():
             return

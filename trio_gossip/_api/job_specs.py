@@ -54,11 +54,9 @@ class SpecMaker:
         self._spec = JobSpec(key, tag, majority_of or 0, is_sticky, voters, is_added=is_added)
 
     def singleton(self) -> JobSpec:
-        """Return the spec of a singleton job."""
         return self._finish()
 
     def once(self, attempts: int | None, timeout: float | None) -> JobSpec:
-        """Return the spec of a once-only job."""
         if attempts is not None:
             is_valid = _number("attempts", attempts) >= 1 and attempts % 1 == 0
             if not is_valid:
@@ -68,7 +66,6 @@ class SpecMaker:
     def every(
         self, seconds: float, timeout: float | None, again: bool, catch_up: float | None
     ) -> JobSpec:
-        """Return the spec of a job with a fixed period."""
         if not PERIOD_MIN <= _number("seconds", seconds) <= PERIOD_MAX:
             raise LocalProtocolError(f"seconds={seconds} must be from {PERIOD_MIN} to ten years")
         microseconds = round(seconds * 1e6)
@@ -82,7 +79,6 @@ class SpecMaker:
         again: bool,
         catch_up: float | None,
     ) -> JobSpec:
-        """Return the spec of a job with a cron expression."""
         return self._periodic(Cron(expression, zone), timeout, again, catch_up)
 
     def _periodic(

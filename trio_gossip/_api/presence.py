@@ -20,8 +20,7 @@ if TYPE_CHECKING:
 class EntryBlock:
     """A context manager that holds a presence entry. Unlike a generator, it has no finalizer.
 
-    Args:
-        enter: A function that adds the entry, and returns a function that removes it.
+    ``enter`` adds the entry, and returns a function that removes it.
     """
 
     def __init__(self, enter: Callable[[], Callable[[], None]]) -> None:
@@ -65,7 +64,6 @@ class ClusterPresence:
         return EntryBlock(partial(self._enter, room, who, value))
 
     def _enter(self, room: str, who: str, value: bytes) -> Callable[[], None]:
-        """Add an entry, and return a function that removes it."""
         self._local.check_member()
         entry = self._local.enter(room, who, value)
         return partial(self._local.leave, entry)

@@ -84,7 +84,6 @@ class Status:
 
     @property
     def trouble(self) -> tuple[str, str] | None:
-        """The most serious trouble and its advice, or None."""
         return most_serious(self.troubles)
 
 

@@ -126,17 +126,9 @@ class StreamsMixin(CallsMixin):
     def _prepare_stream(
         self, method: str, target: object, name: Any, request: Any, options: Mapping[str, Any]
     ) -> tuple[BaseCall[Any, Any] | None, Callable[[], Awaitable[bytes]]]:
-        """Validate and encode a streaming call. Any thread may do this.
+        """Validate and encode a call of ``method``, such as ``"stream_any"``, in any thread.
 
-        Args:
-            method: The name of the public method, such as ``"stream_any"``.
-            target: That method's first argument: a member, a tag or a key.
-            name: A declaration, or the name of a handler of bytes.
-            request: The request, which a declaration encodes.
-            options: The keyword arguments for the variant of ``ask`` that matches ``method``.
-
-        Returns:
-            The declaration, or None for bytes, and a function that makes the call.
+        Return the declaration, or None for bytes, and a function that makes the call.
         """
         self._check_wire("streams")
         check_options(method, options)

@@ -42,7 +42,6 @@ class Link:
     """An adapter's use of one member. Any thread may publish, and one reader accepts the items.
 
     Attributes:
-        name: The member's name.
         lock: A lock for the adapter's own setup, which a forked child does not share.
         rest_of_start: What to wait for before the member is handed to the program.
     """
@@ -81,10 +80,7 @@ class Link:
     def publish(self, topic: str, payload: bytes, *, confirm: bool = False) -> None:
         """Publish a message. A burst or a large message blocks while the receivers are behind.
 
-        Args:
-            topic: The message's topic.
-            payload: The message's payload.
-            confirm: Wait for the delivery, because the process may end without an exit handler.
+        ``confirm`` waits for the delivery, because the process may end without an exit handler.
         """
         if (size := len(payload)) <= WHOLE_BYTES_MAX:
             if self._unconfirmed >= WINDOW_BYTES and self._end_window():

@@ -56,9 +56,7 @@ class Losses:
             thread.join(HANDLER_SECONDS)
 
     def record_gap(self, gap: Gap) -> None:
-        """Count and log a gap."""
         self.record("gaps", "messages from %r may be missing (%s)", gap.sender, gap.reason)
 
     def record_malformed(self) -> None:
-        """Count and log a message that cannot be decoded."""
         self.record("malformed", "dropped a message that cannot be decoded")

@@ -24,9 +24,7 @@ An adapter reads no shared keys, so only a program that takes the member waits l
 class RestOfStart:
     """The wait for the cluster's keys that a request has skipped. Any thread or loop may wait.
 
-    Args:
-        cluster: A running member.
-        deadline: The monotonic time at which the wait ends, even without the keys.
+    It ends at the monotonic time ``deadline``, even without the keys.
     """
 
     def __init__(self, cluster: BlockingCluster, deadline: float) -> None:

@@ -136,9 +136,7 @@ class _OnTopics:
     def _use(self, link: Link, *, listen: bool = False) -> RoomTopics:
         """Return a running member's topics. Subscribe and start the listener if necessary.
 
-        Args:
-            link: The member's link.
-            listen: Listen even before the first client, so that acknowledgements arrive.
+        ``listen`` starts it even before the first client, so that acknowledgements arrive.
         """
         topics = self._topics
         # A server that has subscribed with this member needs no lock.

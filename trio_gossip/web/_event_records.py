@@ -13,12 +13,7 @@ from trio_gossip.codec._services import release_of
 
 @attrs.frozen
 class DroppedPayload:
-    """What remains of a message without its payload.
-
-    Attributes:
-        message: The message, with an empty payload.
-        size: The number of bytes that the payload had.
-    """
+    """A message whose payload has been emptied, and the number of bytes that it had."""
 
     message: MessageReceived
     size: int

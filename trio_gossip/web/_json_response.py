@@ -25,7 +25,6 @@ class ValuesResponse(Response):
         self._record = record
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Send the response."""
         headers = [(b"content-type", b"application/json")]
         await send({"type": "http.response.start", "status": 200, "headers": headers})
         await send_pieces(send, json_pieces(self._record, COMPACT))

@@ -28,12 +28,6 @@ class ThreadFunction(ForeignFunction):
     """A plain handler of the program. Each call runs in a worker thread of trio's cache.
 
     The handler's slots limit the number of threads, because each thread holds one until it returns.
-
-    Attributes:
-        function: The function.
-        variables: The context variables that the function sees.
-        to_member: Schedules a callback in the member's thread.
-        queue: The calls that wait for their thread.
     """
 
     function: Callable[..., Any]
@@ -53,7 +47,6 @@ class ThreadFunction(ForeignFunction):
         *args: Any,
         check: Callable[[], None] | None = None,
     ) -> ForeignCall:
-        """Hand the call to a worker thread."""
         call = _ThreadCall(self, context, on_end, args, check)
         self.queue.submit(call)
         return call

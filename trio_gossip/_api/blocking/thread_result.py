@@ -36,18 +36,15 @@ class ThreadResult(Generic[R]):
         """The callbacks that have yet to run. The thread that removes one calls it."""
 
     def done(self) -> bool:
-        """Return whether the outcome is set."""
         return self._is_set
 
     def set_result(self, result: R, /) -> None:
-        """Set the value, and wake the reader."""
         if self._is_set:
             raise InvalidStateError
         self._value = result
         self._report()
 
     def set_exception(self, exception: BaseException, /) -> None:
-        """Set the error, and wake the reader."""
         if self._is_set:
             raise InvalidStateError
         self._error = exception
@@ -87,11 +84,6 @@ class ThreadResult(Generic[R]):
         return self._is_set
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
-        """Wait for the outcome, and return its error if it has one.
-
-        Raises:
-            TimeoutError: The outcome was not set within ``timeout`` seconds.
-        """
         if not self.wait(timeout):
             raise TimeoutError
         return self._error
@@ -105,7 +97,6 @@ class ThreadResult(Generic[R]):
             self._error = InvalidStateError("the call's error has been discarded")
 
     def result(self, timeout: float | None = None) -> R:
-        """Wait as :meth:`exception` does, and return the value or raise the error."""
         error = self.exception(timeout)
         if error is None:
             return self._value

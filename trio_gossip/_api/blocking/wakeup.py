@@ -58,12 +58,8 @@ def finish(future: asyncio.Future[None]) -> None:
 class LoopResult(Generic[R]):
     """The outcome of a call, set by the member's thread and read by one task. It needs no lock.
 
-    Args:
-        loop: The task's loop.
-        post: A function that schedules a callback in that loop.
-
     Attributes:
-        wakeup: A future that is done when the outcome has reached the loop.
+        wakeup: A future that is done when ``post`` has brought the outcome to the task's loop.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, post: Post) -> None:
@@ -77,16 +73,13 @@ class LoopResult(Generic[R]):
         """Whether the loop has heard of the outcome, so that no further wake-up will come."""
 
     def done(self) -> bool:
-        """Return whether the outcome is set."""
         return self._is_set
 
     def set_result(self, result: R, /) -> None:
-        """Set the value, and wake the task."""
         self._value = result
         self._report()
 
     def set_exception(self, exception: BaseException, /) -> None:
-        """Set the error, and wake the task."""
         self._error = exception
         self._report()
 
@@ -109,7 +102,6 @@ class LoopResult(Generic[R]):
         self._error = None  # a cycle through the traceback would keep the payload alive
 
     def result(self) -> R:
-        """Return the value, or raise the error."""
         if self._error is None:
             return self._value
         try:

@@ -41,12 +41,7 @@ class Work(Protocol):
 
 
 class WorkQueue:
-    """Calls that wait for a thread of trio's cache, oldest first.
-
-    Args:
-        to_member: Schedules a callback in the member's thread.
-        on_starved: Called in that thread if the handler's threads have made it late.
-    """
+    """Calls that wait for a thread of trio's cache, oldest first; see :class:`ThreadAllowance`."""
 
     def __init__(self, to_member: Post, on_starved: Callable[[], None]) -> None:
         self._allowance = ThreadAllowance(

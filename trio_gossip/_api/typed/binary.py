@@ -39,14 +39,10 @@ _NOT_SCHEMAS: Final = frozenset(["default", "metadata", "config", "expected", "m
 
 
 class Tokens:
-    """The bytes that one writing has replaced. Use it as a context manager around that writing.
-
-    Attributes:
-        found: The bytes, each at the index that its token names.
-    """
+    """The bytes that one writing has replaced. Use it as a context manager around that writing."""
 
     def __init__(self) -> None:
-        self.found: list[bytes] = []
+        self.found: list[bytes] = []  # each at the index that its token names
         # Random, so that no text in the value can pose as a token. No payload contains it.
         self._prefix = secrets.token_hex(16)
         self._reset: Any = None

@@ -48,11 +48,7 @@ class OddDefaults:
         """Return the marks that omit a value's odd defaults, and what is read with them.
 
         Return None if no default makes a difference. This may raise anything.
-
-        Args:
-            value: The value to send.
-            data: Its JSON.
-            outcome: What reading that JSON has returned or raised.
+        ``outcome`` is what reading the value's JSON, ``data``, has returned or raised.
         """
         defaults: dict[FieldId, None] = {}  # ordered, so that each process finds the same ones
 

@@ -86,14 +86,9 @@ class _LooseComparison(Comparison):
 def find_drift(
     read: object, again: object, place: Place, data: bytes, cross: Callable[[object], object]
 ) -> Change | None:
-    """Return how a second reading has changed a value, or None if it has kept it.
+    """Return how a second reading, ``again``, has changed a value, or None if it has kept it.
 
-    Args:
-        read: The result of the first reading.
-        again: The result of the second.
-        place: What the type asks for.
-        data: The payload.
-        cross: Writes a value and reads it back.
+    ``data`` is the payload, and ``cross`` writes a value and reads it back.
     """
     comparison = _LooseComparison(data)
     if change := comparison.find(read, again, place):

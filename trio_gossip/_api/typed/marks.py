@@ -93,9 +93,7 @@ _SHORT_SPACE: Final = 2048
 def encode_marks(marks: Marks | None, *, omit: bool) -> bytes:
     """Return the white space to append to JSON. It has no line break, which would split a stream.
 
-    Args:
-        marks: The marks of the value.
-        omit: Whether the receiver is to remove the omitted fields before it validates the JSON.
+    With ``omit``, the receiver removes the omitted fields before it validates the JSON.
     """
     if marks is None:
         return b""
