@@ -83,6 +83,10 @@ seen origin is forgotten, so a very late copy of its broadcast could be delivere
 """
 
 
+def _ignore(origin: str, epoch: int, first: int, last: int) -> None:
+    """Ignore skipped counters."""
+
+
 class DuplicateFilter:
     """A sliding window of counters for each origin, like the replay window of DTLS.
 
@@ -98,7 +102,7 @@ class DuplicateFilter:
 
     __slots__ = ("_skipped", "_windows")
 
-    def __init__(self, skipped: Callable[[str, int, int, int], None] = lambda *_: None) -> None:
+    def __init__(self, skipped: Callable[[str, int, int, int], None] = _ignore) -> None:
         self._skipped = skipped
         self._windows: LRUDict[str, tuple[int, int, int]] = LRUDict()
         """For each origin: its epoch, its highest counter, and a bitmap in which bit ``i`` is set
