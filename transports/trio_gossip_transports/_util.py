@@ -6,11 +6,7 @@ import trio
 
 
 class ConflictDetector:
-    """A context manager that only one task may be inside at a time, as in trio's own resources.
-
-    Raises:
-        trio.BusyResourceError: On entry, with ``message``, if another task is inside.
-    """
+    """A block that raises ``trio.BusyResourceError`` on entry if another task is inside."""
 
     __slots__ = ("_busy", "_message")
 

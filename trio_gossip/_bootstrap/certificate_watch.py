@@ -40,11 +40,7 @@ class FileState(Enum):
 
 
 class CertificateWatch:
-    """The record of which certificate files a member uses, has seen and has warned of.
-
-    Args:
-        checksum: The checksum of the files with which the member starts.
-    """
+    """Which certificate files a member uses, has seen and has warned of, by their checksums."""
 
     def __init__(self, checksum: bytes) -> None:
         self._in_use = checksum

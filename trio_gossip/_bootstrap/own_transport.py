@@ -27,12 +27,7 @@ def replaced_arguments(arguments: Mapping[str, Any]) -> tuple[str, ...]:
 
 
 def check_transport(explicit: Mapping[str, Any]) -> None:
-    """Check the ``transport`` among the explicit arguments of a call, without opening it.
-
-    Raises:
-        TypeError: It cannot be called.
-        ConfigError: Another argument cannot apply with it.
-    """
+    """Raise if the explicit ``transport`` cannot be called, or rules out another argument."""
     opener = explicit.get("transport")
     if opener is not None and not callable(opener):
         raise TypeError(f"{_EXPECTED}, not {type(opener).__name__}")
@@ -44,11 +39,7 @@ def check_transport(explicit: Mapping[str, Any]) -> None:
 
 
 async def open_own_transport(opener: Callable[[], object]) -> Transport:
-    """Call the program's function, and return its transport, which the caller must close.
-
-    Raises:
-        TypeError: The function is not async, or its result is not a transport.
-    """
+    """Call the program's function, and return its transport, which the caller must close."""
     # Only the result shows whether a function is async: a lambda may return a coroutine.
     opening = opener()
     if not isawaitable(opening):

@@ -23,11 +23,7 @@ _MISSING: Final = re.compile(r"\s# missing for ([0-9]{1,9}) min$")
 
 
 class SnapshotEntry(NamedTuple):
-    """A member in a snapshot.
-
-    Attributes:
-        missing_seconds: The time spent searching for the member. The file has whole minutes.
-    """
+    """A member, and the time spent searching for it, of which the file has whole minutes."""
 
     name: str
     address: Address
@@ -35,11 +31,7 @@ class SnapshotEntry(NamedTuple):
 
 
 def parse_entries(text: str, path: str) -> Iterator[SnapshotEntry]:
-    """Yield the members in ``text``, which was read from ``path``.
-
-    Raises:
-        BadInputError: A line is neither a member, a comment nor blank.
-    """
+    """Yield the members in the ``text`` of ``path``, or raise BadInputError for a bad line."""
     for number, line in enumerate(text.splitlines(), 1):
         if not line.strip() or line.lstrip().startswith("#"):
             continue

@@ -50,11 +50,7 @@ def start_seconds(start_timeout: object) -> float:
 
 
 class _Refusals:
-    """The errors that no retry can cure. One ends the start, and later ones are logged.
-
-    Attributes:
-        scope: Cancelled by the first error.
-    """
+    """The errors that no retry can cure. One cancels the start; any after the start is logged."""
 
     def __init__(self) -> None:
         self.scope = trio.CancelScope()

@@ -19,11 +19,7 @@ def meaning_of(text: str) -> bool | None:
 
 
 def as_boolean(name: str, value: object) -> bool:
-    """Return the meaning of the argument ``name``. To Python, the text ``"false"`` is true.
-
-    Raises:
-        ConfigError: ``value`` is not a boolean, an integer, None, or text that spells a boolean.
-    """
+    """Return the meaning of an argument, or raise ConfigError. To Python, ``"false"`` is true."""
     if value is False or value is True:  # a fast path: each RPC has two such arguments
         return value
     if value is None or isinstance(value, int):

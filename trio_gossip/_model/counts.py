@@ -7,12 +7,7 @@ from trio_gossip._util.quoting import quoted
 
 
 def check_count(name: str, value: float, *, advice: str = "convert text with int()") -> None:
-    """Check that the argument ``name`` is a number, and at least 1.
-
-    Raises:
-        TypeError: ``value`` is not a number. The message ends with ``advice``.
-        LocalProtocolError: ``value`` is below 1, or NaN.
-    """
+    """Raise TypeError, with ``advice``, for no number, and LocalProtocolError for less than 1."""
     try:
         is_enough = value >= 1  # no isinstance, because programs pass any kind of number
     except TypeError:

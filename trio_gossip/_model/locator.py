@@ -113,11 +113,7 @@ class Locator(Protocol):
         ...
 
     def open_queries(self, host: str) -> AbstractContextManager[QuerySocket]:
-        """Open a socket for queries to an IP address.
-
-        Raises:
-            OSError: No socket can be opened.
-        """
+        """Open a socket for queries to an IP address, or raise OSError."""
         ...
 
     def open_broadcasts(self) -> AbstractContextManager[BroadcastSocket]:
@@ -139,19 +135,11 @@ class Locator(Protocol):
         ...
 
     def listen(self, port: int) -> AbstractContextManager[Callable[[], Awaitable[Stream]]]:
-        """Listen on another TCP port, and yield a function that accepts a connection.
-
-        Raises:
-            OSError: The port is in use.
-        """
+        """Listen on another TCP port and yield a function that accepts, or raise OSError."""
         ...
 
     async def connect(self, address: Address) -> HalfCloseableStream:
-        """Open a TCP connection, which works even if the listening process is paused.
-
-        Raises:
-            OSError: Nothing listens there.
-        """
+        """Open a TCP connection, which works even if the listener is paused, or raise OSError."""
         ...
 
     def service_resolver(self) -> Callable[[str], Awaitable[list[ServiceRecord]]]:

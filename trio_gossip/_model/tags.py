@@ -118,13 +118,7 @@ def changed_tags(meta: bytes, changes: Mapping[str, str | None], *, serf: bool =
 def has_tags(meta: bytes, wanted: Mapping[str, str] | str) -> bool:
     """Return whether ``meta`` has all the ``wanted`` tags.
 
-    Args:
-        meta: A member's metadata.
-        wanted: A mapping of names to values, ``"role=worker"`` for one tag, or ``"role"`` for one
-            tag with any value.
-
-    Raises:
-        TypeError: ``wanted`` is neither a mapping nor a string.
+    Those are a mapping, ``"role=worker"`` for one tag, or ``"role"`` for one tag with any value.
     """
     if isinstance(wanted, str):
         name, equals, value = wanted.partition("=")

@@ -132,12 +132,7 @@ def watch_ctrl_c(is_leaving: Callable[[], bool]) -> Callable[[], None]:
     """Let a repeated Ctrl-C interrupt the handlers and jobs of a member in the current trio run.
 
     This does nothing if the program handles or ignores the signal, or outside the main thread.
-
-    Args:
-        is_leaving: Returns whether the member is leaving. The signal handler calls it.
-
-    Returns:
-        A function to call when the member has stopped.
+    The signal handler calls ``is_leaving``. Call the result when the member has stopped.
     """
     found: Any = signal.getsignal(signal.SIGINT)
     is_trios = getattr(unwrap_handler(found), "__module__", "") == "trio._core._ki"

@@ -46,7 +46,6 @@ class Pauser:
     """The checks that a loop makes after an alarm, for as long as it is saturated.
 
     Args:
-        loop: The program's loop.
         member_time: Returns the CPU time of the member's thread. That time also advances while the
             thread waits for the GIL, since each poll of the loop wakes it.
     """

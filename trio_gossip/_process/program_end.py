@@ -90,17 +90,11 @@ class ExitHandler:
 class Waitable(Protocol[R_co]):
     """The side of a future that a waiting thread uses."""
 
-    def done(self) -> bool:
-        """Return whether the outcome is set."""
-        ...
+    def done(self) -> bool: ...
 
-    def result(self, timeout: float | None = None) -> R_co:
-        """Wait for the outcome, and return its value or raise its error."""
-        ...
+    def result(self, timeout: float | None = None) -> R_co: ...
 
-    def exception(self, timeout: float | None = None) -> BaseException | None:
-        """Wait for the outcome, and return its error if it has one."""
-        ...
+    def exception(self, timeout: float | None = None) -> BaseException | None: ...
 
 
 class _Member(Protocol):

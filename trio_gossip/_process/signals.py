@@ -156,12 +156,7 @@ def interrupt_at_sigterm(members: Collection[ThreadMember]) -> Callable[[], None
     """Make SIGTERM act like Ctrl-C and then terminate the program, while ``members`` are running.
 
     This does nothing in the cases in which :func:`leave_at_sigterm` does nothing.
-
-    Args:
-        members: A live collection of this process's members that run in threads.
-
-    Returns:
-        A function that removes the handler if no member is left.
+    ``members`` is a live collection. The returned function removes the handler if none is left.
     """
     handler = _find_handler()
     handler.threads = members

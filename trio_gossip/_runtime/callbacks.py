@@ -37,11 +37,7 @@ def check_function(function: object) -> None:
 async def call_async(
     function: Callable[P, Awaitable[Result]], *args: P.args, **kwargs: P.kwargs
 ) -> Result:
-    """Call an application function and await its result.
-
-    Raises:
-        TypeError: The function did not return an awaitable.
-    """
+    """Call an application function and await its result, or raise TypeError if it is not async."""
     result = function(*args, **kwargs)
     if not hasattr(result, "__await__"):
         name = getattr(function, "__qualname__", repr(function))

@@ -83,12 +83,7 @@ class Features:
     """All features of one member. Each is created after those that it needs.
 
     The order of creation is also the order in which a drain closes the features. Iteration yields
-    them in the order in which they learn of each event.
-
-    Args:
-        host: The driver, which has no engine yet.
-        wall: The member's wall clock.
-        store_path: The file of the member's store, or None.
+    them in the order in which they learn of each event. The ``host`` has no engine yet.
     """
 
     _search: Finder
@@ -305,7 +300,6 @@ class Features:
             feature.missed_writes()
 
     def end(self) -> None:
-        """End all iterators and wake all waiting calls, because the cluster has stopped."""
         self.subscriptions.end()
         for feature in self._all:
             feature.end()

@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 class DriverHost(Protocol):
     """The driver, as its features see it. Their other collaborators are passed as arguments.
 
+    ``driver.py`` describes the methods.
+
     Attributes:
         engine: Built from the features' services, so a feature's constructor cannot use it.
         harness: Set by the test kit, which pauses and kills handlers and jobs.
@@ -44,43 +46,25 @@ class DriverHost(Protocol):
     wildcards: WildcardWarnings
     stopped: bool
 
-    def turn(self, call: Callable[..., list[Output]], *args: Any, **options: Any) -> None:
-        """Run one turn of the engine and perform its outputs."""
-        ...
+    def turn(self, call: Callable[..., list[Output]], *args: Any, **options: Any) -> None: ...
 
-    def make_posted_writes(self) -> None:
-        """Make the writes of state that other threads have posted. Each turn begins with this."""
-        ...
+    def make_posted_writes(self) -> None: ...
 
-    def submit(self, call: Callable[..., list[Output]], *args: Any) -> None:
-        """Start an engine command, and ignore its result."""
-        ...
+    def submit(self, call: Callable[..., list[Output]], *args: Any) -> None: ...
 
     def start_command(
         self, call: Callable[..., list[Output]], *args: Any, on_success: Callable[[], None]
-    ) -> None:
-        """Start an engine command. ``on_success`` runs within a turn, so it must not take one."""
-        ...
+    ) -> None: ...
 
-    async def command(self, call: Callable[..., list[Output]], *args: Any) -> object:
-        """Run an engine command to completion."""
-        ...
+    async def command(self, call: Callable[..., list[Output]], *args: Any) -> object: ...
 
-    async def check_running(self) -> None:
-        """Raise ClusterStoppedError if the cluster has stopped."""
-        ...
+    async def check_running(self) -> None: ...
 
-    def remark(self, remark: Remark, error: BaseException | None = None) -> None:
-        """Log a warning, at a limited rate."""
-        ...
+    def remark(self, remark: Remark, error: BaseException | None = None) -> None: ...
 
-    def bump(self, counter: str, by: int = 1) -> None:
-        """Increment a counter."""
-        ...
+    def bump(self, counter: str, by: int = 1) -> None: ...
 
-    def paused_seconds(self) -> float:
-        """Return a number that grows by the length of each pause of this process."""
-        ...
+    def paused_seconds(self) -> float: ...
 
 
 def engine_time(host: DriverHost, now: float) -> float:

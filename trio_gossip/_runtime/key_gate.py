@@ -26,7 +26,6 @@ class KeyGate:
     """The owner of a member's :class:`Arrival`.
 
     Args:
-        host: The driver.
         readiness: Has the obstacles, and their explanations.
         opened: Called when reads become allowed.
         store_trouble: Returns why the store is not working, or None. Any thread may call it.
@@ -58,23 +57,19 @@ class KeyGate:
             self.arrival.expect()
 
     def record_saved_keys(self) -> None:
-        """See :meth:`Arrival.record_saved_keys`."""
         self.arrival.record_saved_keys()
         if self.arrival.stage is ArrivalStage.FETCHING:  # at first, no listener can run yet
             self._readiness.notify()
 
     def begin_search(self) -> None:
-        """See :meth:`Arrival.begin_search`."""
         self.arrival.begin_search()
         self._readiness.notify()
 
     def record_elder(self) -> None:
-        """See :meth:`Arrival.record_elder`."""
         self.arrival.record_elder()
         self._readiness.notify()
 
     def record_leaver(self, *, are_seeds_unresolved: bool) -> None:
-        """See :meth:`Arrival.record_leaver`."""
         self.arrival.record_leaver(are_seeds_unresolved=are_seeds_unresolved)
         self._readiness.notify()
 

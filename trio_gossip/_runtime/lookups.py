@@ -124,11 +124,7 @@ async def resolve_service(
 
 
 async def find_advertised(wanted: Address, transport: Transport) -> Address:
-    """Resolve an advertised host name, because datagrams can only be sent to IP addresses.
-
-    Raises:
-        OSError: The name does not resolve.
-    """
+    """Resolve an advertised host name, because datagrams can only be sent to IP addresses."""
     targets = await resolve(transport, wanted)
     if len(targets) > 1:
         # The name may also resolve to the other address family, on which this member does not

@@ -30,12 +30,7 @@ _PROBE_PAUSE_SECONDS: Final = 1.0
 
 
 class NameHold:
-    """The owner of ``Hold.NAME``.
-
-    Args:
-        host: The driver.
-        readiness: Takes the hold.
-        catch_up: Makes the member fetch the writes that it has missed.
+    """The owner of ``Hold.NAME``. ``catch_up`` fetches the writes that the member has missed.
 
     Attributes:
         advice: The cause and its remedy while the hold applies, or else an empty string.

@@ -20,13 +20,7 @@ if TYPE_CHECKING:
 
 
 class OwnAddress:
-    """The component that keeps the advertised address one that other hosts can reach.
-
-    Args:
-        driver: The member's driver.
-        peers: The known members.
-        seed_targets: Returns the addresses that the seeds resolve to.
-    """
+    """The component that keeps the advertised address one that other hosts can reach."""
 
     def __init__(
         self, driver: Driver, peers: Peers, seed_targets: Callable[[], list[Address]]

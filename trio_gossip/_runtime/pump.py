@@ -80,9 +80,7 @@ class Pump:
     """A full-duplex byte pump between a stream and a channel.
 
     Args:
-        channel: The protocol state machine.
         unsent_max: The number of frames that may wait for the writer before the reader pauses.
-        read_bytes: The maximum size of one read.
         on_written: Called when the writer task has finished a batch.
 
     Attributes:
@@ -199,11 +197,8 @@ class Pump:
     async def run(self, stream: trio.abc.Stream, opening: bytes, patience: float) -> Ending:
         """Run until the stream ends, and return the reason. The stream is not closed.
 
-        Args:
-            stream: The connection's stream.
-            opening: Bytes to send before the channel's data.
-            patience: Seconds for which the peer's host may be silent, or its process may read
-                nothing.
+        ``opening`` is sent before the channel's data. For ``patience`` seconds, the peer's host may
+        be silent, or its process may read nothing.
         """
         watch_stream(stream, patience)
         # A stream's own methods are looked up once, and not for each frame.

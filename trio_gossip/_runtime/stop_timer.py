@@ -43,11 +43,7 @@ class StopTimer:
         self._scope = trio.CancelScope(shield=True)
 
     def start(self, *, ends_block: bool) -> None:
-        """Start the timer, because the member has stopped.
-
-        Args:
-            ends_block: Whether the cause of the stop is certain to end the program's block.
-        """
+        """Start the timer. ``ends_block`` says that the stop will surely end the block."""
         self._nursery.start_soon(self._run, ends_block)
 
     def cancel(self) -> None:

@@ -36,11 +36,7 @@ def _wall_clock() -> Callable[[], float]:
 
 
 class WallClock:
-    """A wall clock that notices when it is set.
-
-    Attributes:
-        read: Returns the Unix time in seconds.
-    """
+    """A wall clock that notices when it is set. ``read`` returns the Unix time in seconds."""
 
     def __init__(self) -> None:
         self.read = _wall_clock()

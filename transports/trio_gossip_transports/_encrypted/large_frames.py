@@ -36,10 +36,7 @@ _NO_ROOM: Final = "has sent a large frame while others took all the room, so the
 class LargeFrameGate:
     """The reservation of one accepted stream, which lasts until its frame has been read.
 
-    Args:
-        budget: The budget of the transport.
-        sealer: The stream's protocol state, which buffers the frame.
-        on_dropped: Called with the reason if a large frame is given up.
+    ``on_dropped`` is called with the reason if a large frame is given up.
     """
 
     def __init__(

@@ -64,10 +64,7 @@ class Accepter:
         self._tcp = tcp
 
     async def accept(self) -> tuple[trio.SocketStream, Address]:
-        """Wait for a connection.
-
-        If out of files or memory, or after an unexpected error, back off from 5 ms, doubling to
-        1 s.
+        """Wait for a connection. Back off if out of files or memory, or after an unexpected error.
 
         Raises:
             trio.BusyResourceError: Another task is already in this call.

@@ -63,12 +63,7 @@ async def look_up(host: str, port: int, *, flags: int = 0) -> list[tuple[int, So
 class AddressBook:
     """A two-way cache of conversions between ``Address`` and socket addresses, for one UDP socket.
 
-    Each cache is cleared when it is full, which is simple and bounds its size.
-
-    Args:
-        supports_ipv4: Whether the socket can reach IPv4 hosts.
-        supports_ipv6: Whether the socket's family is IPv6.
-        drops: Counter for datagrams with an unusable destination, by error name.
+    ``drops`` counts the datagrams with an unusable destination, by error name.
     """
 
     def __init__(self, *, supports_ipv4: bool, supports_ipv6: bool, drops: Counter[str]) -> None:

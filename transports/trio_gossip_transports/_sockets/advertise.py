@@ -150,7 +150,7 @@ def _on_interfaces(family: socket.AddressFamily) -> Iterator[str]:
     """Yield the advertisable addresses of the interfaces, including those without a route.
 
     Each address is found as the source that the system would use for a multicast packet on that
-    interface. Connecting a UDP socket sends nothing.
+    interface.
     """
     try:
         interfaces = socket.if_nameindex()
@@ -174,10 +174,7 @@ def _family_of(host: str) -> socket.AddressFamily:
 
 
 def _source_towards(host: str, family: socket.AddressFamily) -> str | None:
-    """Return the source address for packets to ``host``, or None if it cannot be advertised.
-
-    Connecting a UDP socket sends nothing.
-    """
+    """Return the source address for packets to ``host``, or None if it cannot be advertised."""
     with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
         probe.connect((host, 9))
         source = address_of(probe.getsockname()).host

@@ -82,12 +82,7 @@ def _sharing_port(*sockets: socket.socket) -> Generator[None]:
 
 
 def is_taken(address: Address, kind: int = socket.SOCK_STREAM) -> bool:
-    """Return whether a local process listens on an address, by trying to bind it.
-
-    Args:
-        address: An IP literal and a port.
-        kind: The socket type.
-    """
+    """Return whether a local process listens on an IP literal and port, by trying to bind them."""
     return any(_is_bound(candidate, kind) for candidate in (address, *_overlapping(address)))
 
 

@@ -50,10 +50,7 @@ _ANCILLARY_BYTES: Final = 256
 
 
 class ErrorQueue:
-    """A reader for the error queue of one UDP socket, which the caller continues to own.
-
-    Args:
-        udp: A bound, non-blocking socket.
+    """A reader for the error queue of a bound, non-blocking UDP socket, which the caller owns.
 
     Attributes:
         is_enabled: Whether this system reports ICMP errors at all.

@@ -75,20 +75,16 @@ class SocketLocator:
         return "::1" if ":" in self._transport.advertise_address.host else "127.0.0.1"
 
     def is_own(self, host: str) -> bool:
-        """Return whether the transport listens on an IP address."""
         here = self._transport.local_address
         return is_local(host) if here.is_wildcard else host == here.host
 
     def is_local(self, host: str) -> bool:
-        """Return whether an IP address belongs to this host, whatever the bind address."""
         return is_local(host)
 
     def has_route(self, hosts: Collection[str]) -> bool:
-        """Return whether this host has a route and a link to one of some other hosts."""
         return has_route(hosts)
 
     def has_lan(self) -> bool:
-        """Return whether this member is on an IPv4 network that reaches beyond its host."""
         return has_lan(self._transport.local_address)
 
     def find_other_users(self, ports: Collection[int]) -> dict[int, str]:
@@ -104,7 +100,6 @@ class SocketLocator:
         return found
 
     async def serve(self) -> None:
-        """Respond to queries and discard all other datagrams, until cancelled."""
         with suppress(OSError, trio.ClosedResourceError):  # the driver reports a broken transport
             while True:
                 await self._transport.receive_packets()
@@ -112,7 +107,6 @@ class SocketLocator:
 
     @contextmanager
     def open_queries(self, host: str) -> Generator[_UdpQuerySocket]:
-        """Open a socket for queries to an IP address."""
         found = socket.getaddrinfo(host.encode(), 0, 0, socket.SOCK_DGRAM, 0, socket.AI_NUMERICHOST)
         family, *_, target = found[0]
         with socket.socket(family, socket.SOCK_DGRAM) as udp:
@@ -125,25 +119,21 @@ class SocketLocator:
 
     @contextmanager
     def open_broadcasts(self) -> Generator[UdpBroadcasts]:
-        """Open a socket for broadcasts."""
         with ExitStack() as closing:
             yield UdpBroadcasts(self._transport.local_address, closing)
 
     async def serve_broadcasts(
         self, respond: Callable[[bytes, str], bytes | None], *, task_status: trio.TaskStatus[None]
     ) -> None:
-        """Respond to broadcasts from the transport's port, until cancelled."""
         await serve_broadcasts(self._transport, respond, task_status)
 
     def is_taken(self, port: int) -> bool:
-        """Return whether a process of this host that could be a member listens on a port."""
         address = self._transport.local_address._replace(port=port)
         # A member also has the UDP port. Most other servers do not, and are left alone.
         return is_taken(address) and is_taken(address, socket.SOCK_DGRAM)
 
     @contextmanager
     def listen(self, port: int) -> Generator[Callable[[], Awaitable[trio.abc.Stream]]]:
-        """Listen on another TCP port of the transport's address."""
 
         async def accept() -> trio.abc.Stream:
             return (await accepter.accept())[0]
@@ -159,11 +149,9 @@ class SocketLocator:
                 trio.lowlevel.notify_closing(tcp)
 
     async def connect(self, address: Address) -> trio.SocketStream:
-        """Open a TCP connection."""
         return await dial(address, self._source)
 
     def service_resolver(self) -> Callable[[str], Awaitable[list[ServiceRecord]]]:
-        """Return a function that looks up DNS SRV records."""
         try:
             with loading:
                 import dns.exception

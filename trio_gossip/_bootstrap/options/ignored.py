@@ -30,11 +30,7 @@ _KEY_VARIABLES: Final = tuple(
 
 
 class _EnvironmentValue(NamedTuple):
-    """A value that the environment would give to the argument or setting ``key``.
-
-    Attributes:
-        source: Where the value is written, in the words of the warning.
-    """
+    """A value for the argument or setting ``key``. ``source`` is its place, as a warning has it."""
 
     source: str
     key: str
@@ -47,11 +43,7 @@ def describe_overruled_variables(
     """Return a line for each variable whose value differs from the one in ``given``.
 
     The entries of the file that a variable names count too. No line has a value, because any
-    variable may hold a misplaced secret.
-
-    Args:
-        given: The values of the arguments by ``key``, with the settings among them.
-        options: The options whose variables count.
+    variable may hold a misplaced secret. ``given`` has arguments and settings by ``key``.
     """
     if given.get("no_control"):
         given = {**given, "control": False}  # both options are compared as ``control``
@@ -66,12 +58,7 @@ def describe_overruled_variables(
 
 
 def describe_replaced_variables(replaced: Collection[str], options: Sequence[Option]) -> list[str]:
-    """Return a line for each variable or file entry that cannot apply to a program's transport.
-
-    Args:
-        replaced: The keys of the options that the transport replaces.
-        options: The options whose variables count.
-    """
+    """Return a line for each variable or file entry whose key a program's transport replaces."""
     if not replaced:
         return []
     return [

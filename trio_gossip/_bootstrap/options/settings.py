@@ -32,10 +32,7 @@ class OwnOptionError(ValueError):
 def parse_settings(text: str, options: Sequence[Option]) -> dict[str, Any]:
     """Parse one or more ``NAME=VALUE`` pairs. If a name repeats, its last value wins.
 
-    Args:
-        text: The pairs.
-        options: All options. A setting that has its own option is rejected, because the option
-            may affect more than the setting itself.
+    A setting with its own entry in ``options`` is rejected, because the option may affect more.
 
     Raises:
         ValueError: A setting is unknown or not settable here, or a value has the wrong type.

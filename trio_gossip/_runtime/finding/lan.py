@@ -33,11 +33,7 @@ LISTEN_SECONDS: Final = 1.0
 
 
 class Lan:
-    """The broadcasts of one member.
-
-    Raises:
-        LocalProtocolError: This member must not, or cannot, find its cluster by broadcast.
-    """
+    """The broadcasts of one member. Raises LocalProtocolError if it must not or cannot use them."""
 
     def __init__(self, host: DriverHost, finder: Finder, own_address: OwnAddress) -> None:
         # A user's key protects the traffic too, but no other host has it.

@@ -31,9 +31,6 @@ class NetworkWatch:
     """Holds a member's jobs back if it has started without a network.
 
     Args:
-        host: The member's driver.
-        first_join: The state of its first join.
-        peers: The known members.
         seeds: The remembered seeds by their text.
         join: Tries to join some seeds.
         hold_jobs: Starts no job before the given time.

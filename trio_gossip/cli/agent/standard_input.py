@@ -34,10 +34,7 @@ logger = logging.getLogger(__name__)
 class InputBroadcaster:
     """Broadcasts each line of standard input once another member can receive it.
 
-    Args:
-        cluster: The agent's member.
-        config: Its configuration.
-        leave_at_eof: Whether the agent has to end with the process that writes its input.
+    ``leave_at_eof`` says that the agent has to end with the process that writes its input.
     """
 
     def __init__(self, cluster: Cluster, config: Config, *, leave_at_eof: bool) -> None:

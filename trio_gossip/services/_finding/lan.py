@@ -54,7 +54,6 @@ class Sweep:
     """One lookup.
 
     Args:
-        peers: The known members.
         rng: Spreads the dials of many members over the responders.
         patience: The seconds for which a join listens, in all.
         is_first: Whether this is the first join, for which an established neighbour is enough.

@@ -1,7 +1,6 @@
 """What a search needs to know about the members that are already known.
 
-A *neighbour* is a member on this member's own host. Meeting one says nothing about the rest of the
-cluster, which a firewall may hide from both.
+Meeting a neighbour says nothing about the rest of the cluster, which a firewall may hide from both.
 
 A member has an *alias* if it responds at another address than the one that it advertises: a second
 interface, or a load balancer. A member that has moved looks the same, until it is asked.
@@ -46,7 +45,6 @@ class Peers:
     """The active members, by their beacons and their hosts.
 
     Args:
-        table: The engine.
         listens_on: Returns whether this member listens on an address.
         is_local: Returns whether an address belongs to this host, whatever the bind address.
 

@@ -50,10 +50,7 @@ class FirstPort(Enum):
 
 
 class Prober:
-    """The plans for the surveys of one place.
-
-    Args:
-        port: The only port, or None for all ports that members choose from.
+    """The plans for the surveys of a place, which is one ``port``, or a whole host if that is None.
 
     Attributes:
         ports: The ports of the place, in the order in which members take them.
@@ -84,11 +81,8 @@ class Prober:
     ) -> SurveyPlan:
         """Count a survey of a seed, and return its plan.
 
-        Args:
-            pending: Ports with a process that has to be followed up on.
-            signposts: The cluster's signposts.
-            now: The current time.
-            timeout: Seconds for which a join waits, or None for a round.
+        ``pending`` are the ports with a process that has to be followed up on. ``timeout`` is the
+        seconds for which a join waits, or None for a round.
         """
         is_join = bool(timeout)
         is_routine = not is_join and not pending

@@ -94,7 +94,6 @@ class Survey:
     """One survey. Call :meth:`advance` at first, after each input, and at ``deadline``.
 
     Args:
-        plan: The ports.
         is_wanted: Judges the response from a port.
 
     Attributes:

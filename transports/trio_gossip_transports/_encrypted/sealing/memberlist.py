@@ -54,11 +54,6 @@ class MemberlistSealer:
     Version 0 is accepted but never produced. The counters are ``other_label``, ``unsealed``,
     ``unknown_key`` (which includes forgeries, as the two are indistinguishable), ``padding``
     (version 0 only), ``garbage`` and ``short``.
-
-    Args:
-        keyring: The keys, which are reloaded whenever they change.
-        label: Up to 255 bytes, which must match the peer's label. It is sent unencrypted.
-        entropy: The source of random bytes. Only tests override it.
     """
 
     def __init__(

@@ -55,12 +55,7 @@ class Flaw(StrEnum):
 
 
 class MemberlistCipher:
-    """A cipher that encrypts with the primary key and tries every key to decrypt.
-
-    Args:
-        keyring: The keys, which are reloaded whenever they change.
-        entropy: The source of random bytes. Only tests override it.
-    """
+    """A cipher that encrypts with the primary key and tries every key to decrypt."""
 
     def __init__(self, keyring: Keyring, *, entropy: Callable[[int], bytes] = os.urandom) -> None:
         self._keyring = keyring
@@ -72,12 +67,7 @@ class MemberlistCipher:
         self._ciphers = [AESGCM(key.secret) for key in self._ring.keys]
 
     def seal(self, data: bytes, associated: bytes) -> bytes:
-        """Encrypt with a fresh random nonce.
-
-        Args:
-            data: The plaintext.
-            associated: The associated data, which the receiver must also supply.
-        """
+        """Encrypt with a fresh random nonce. The receiver must supply the same associated data."""
         return self._seal(self._entropy(_NONCE_BYTES), data, associated)
 
     def seal_deterministic(self, data: bytes, associated: bytes) -> bytes:
