@@ -43,7 +43,7 @@ from trio_gossip.testing import GossipNetwork
 
 VALUE = b"yes"
 FILLERS = 30
-"""Number of further keys before a late fault, so that they do not all come with the join."""
+"""Number of keys before a late fault, or of an early writer, so that not all come with a join."""
 PAUSE_SECONDS = 3.0
 """Length of the pause of a starting process."""
 READ_SECONDS = 60.0
@@ -79,13 +79,17 @@ class History:
     def now(self):
         return trio.current_time() - self._zero
 
-    def program(self, kind, seeds):
+    def program(self, kind, seeds, *, writes_early=False):
         options = {"join": list(seeds), "cluster": "shop"}
         if self.scene.has_store:
             options["store"] = "shop.db"
         if self.scene.quorum:
             options["quorum"] = list(self.scene.quorum)
-        return agent(**options) if kind is Kind.AGENT else worker(**options)
+        if kind is Kind.AGENT:
+            return agent(**options)
+        if writes_early:
+            options["start_timeout"] = 0
+        return worker(**options)
 
     async def play(self):
         network = self.network
@@ -138,7 +142,7 @@ class History:
 
     async def _run(self, start):
         await trio.sleep(start.at)
-        program = self.program(start.kind, start.seeds)
+        program = self.program(start.kind, start.seeds, writes_early=start.writes_early)
         with self._scopes[start]:
             async with self.network.programs(program, start.name, host=start.host) as (member,):
                 has_read = trio.Event()
@@ -150,6 +154,8 @@ class History:
 
     async def _read(self, start, member, has_read):
         """Read each kind of key until that no longer raises. Either may be the first to miss."""
+        for number in range(FILLERS if start.writes_early else 0):
+            member.shared.set(f"{start.name}/{number}", bytes(100))
         unread = {"flag": member.shared, "token": member.expiring("revoked", ttl=3600)}
         values = []
         while True:

@@ -60,6 +60,7 @@ class Loss(Enum):
     DNS_HIDES = "takes itself for the first: DNS hides the holder"
     VISITOR = "DNS is down, and a process of another host has no keys either"
     CAME_FIRST = "a process whose seeds do not lead to the keys came first"
+    WROTE_EARLY = "the seeds are slow, and a starting process has written shared keys"
     PEER_FAILED = "the peer with the keys has crashed"
 
 
@@ -74,6 +75,8 @@ class Start:
     at: float
     crash_at: float = math.inf
     pause_at: float = math.inf
+    writes_early: bool = False
+    """Whether it sets shared keys at once, without waiting for its member's start."""
 
     @property
     def stays(self):
@@ -81,6 +84,8 @@ class Start:
 
     def __str__(self):
         text = f"{self.at:5.2f} {self.name} on {self.host} joins {list(self.seeds)}"
+        if self.writes_early:
+            text += ", and writes early"
         for verb, time in (("crashes", self.crash_at), ("pauses", self.pause_at)):
             if time < math.inf:
                 text += f", and {verb} at {time:.2f}"
@@ -172,6 +177,8 @@ class Scene:
         held_up = [each for each in group if self.is_held_up(each, began) and each not in witnesses]
         if not held_up or began == math.inf:
             return None
+        if any(each.writes_early for each in group):
+            return Loss.WROTE_EARLY
         seconds = began + self.seconds - min(each.at for each in held_up)
         return self._find_loss_by_fault(group, held_up, seconds)
 
@@ -246,7 +253,7 @@ def draw_scene(rng):
         seconds = rng.choice([4.0, 12.0, 20.0, 70.0])
     elif trouble in LATE:
         seconds = rng.choice([7.0, 20.0])
-    return Scene(
+    scene = Scene(
         draw_starts(rng, hosts, usual),
         has_holder=has_holder,
         has_store=rng.random() < 0.25,
@@ -255,3 +262,6 @@ def draw_scene(rng):
         trouble=trouble,
         seconds=0.0 if trouble is Trouble.NONE else seconds,
     )
+    share = rng.choice([0.0, 0.5, 1.0])
+    starts = [attrs.evolve(start, writes_early=rng.random() < share) for start in scene.starts]
+    return attrs.evolve(scene, starts=tuple(starts))
