@@ -5,9 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-import trio
-
-from trio_gossip._control.server import KEEPALIVE_SECONDS, RequestError
+from trio_gossip._control.server import RequestError, next_item
 from trio_gossip._control.wire import send_chunked
 from trio_gossip._model.errors import GossipError
 from trio_gossip._runtime.topics.messages import Gap
@@ -52,12 +50,8 @@ class Subscribers:
             with messages:
                 await send_row(())
                 while True:
-                    item = None
-                    with trio.move_on_after(KEEPALIVE_SECONDS):
-                        item = await anext(messages)
-                    if item is None:
-                        await send_row(())
-                    elif isinstance(item, Gap):
+                    item = await next_item(messages, send_row)
+                    if isinstance(item, Gap):
                         await send_row(("gap", item.sender, item.reason))
                     else:
                         await send_chunked(

@@ -7,9 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-import trio
-
-from trio_gossip._control.server import KEEPALIVE_SECONDS, RequestError
+from trio_gossip._control.server import RequestError, next_item
 from trio_gossip._model.errors import GossipError
 from trio_gossip._runtime.state.watch import ItemChanges
 from trio_gossip._util.text import in_one_line
@@ -50,13 +48,8 @@ class Watchers:
         try:
             await send_row(*_rows(changes.take_unread()), ())
             while True:
-                first = None
-                with trio.move_on_after(KEEPALIVE_SECONDS):
-                    first = await anext(changes)
-                if first is None:
-                    await send_row(())
-                else:
-                    await send_row(*_rows([first, *changes.take_unread()]))
+                first = await next_item(changes, send_row)
+                await send_row(*_rows([first, *changes.take_unread()]))
         except StopAsyncIteration:
             return
         finally:

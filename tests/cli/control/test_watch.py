@@ -63,7 +63,7 @@ async def test_a_slow_command_gets_only_the_newest_value_of_each_of_its_keys():
 
 
 async def test_an_idle_command_gets_keepalives(monkeypatch):
-    monkeypatch.setattr("trio_gossip._control.watching.KEEPALIVE_SECONDS", 0.01)
+    monkeypatch.setattr("trio_gossip._control.server.KEEPALIVE_SECONDS", 0.01)
     async with member("a", control=False) as a, streamed(a) as batches:
         assert [await batches.receive() for _ in range(3)] == [[()]] * 3
 
