@@ -14,7 +14,7 @@ from trio_gossip._model.errors import AnswerError, CallTimeoutError
 from trio_gossip._process.libraries import is_tracing_suppressed
 from trio_gossip._runtime.tracing import TRACING
 from trio_gossip._util.logs import get_logger
-from trio_gossip._util.text import installed_version
+from trio_gossip._util.version import VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Generator
@@ -65,7 +65,7 @@ class TrioGossipInstrumentor:
         if TRACING.tracer is not None:
             logger.warning("tracing is already on; call uninstrument() to change its provider")
             return
-        tracer = trace.get_tracer("trio_gossip", installed_version(), tracer_provider, _SCHEMA_URL)
+        tracer = trace.get_tracer("trio_gossip", VERSION, tracer_provider, _SCHEMA_URL)
         TRACING.tracer = _Tracer(tracer)
 
     def uninstrument(self, **_: Any) -> None:
