@@ -7,10 +7,10 @@ from tests.services.state.replicas import LATER, NOW, compare, made, shown
 from tests.services.state.scripted import ScriptedMember, record
 from trio_gossip._model.errors import PeerUnreachableError
 from trio_gossip.services._state import reconcile
-from trio_gossip.services._state.plane import ignore_result
 from trio_gossip.services._state.reconcile import Comparison, answer_dump, answer_untrusted
 from trio_gossip.services._state.records import Scope
 from trio_gossip.services._state.status import CatchUpPhase, PeerStatus, encode_status
+from trio_gossip.services._state.store import ignore
 from trio_gossip.services._state.wire import (
     DumpRequest,
     Sheet,
@@ -44,7 +44,7 @@ def requests(member):
 
 def begins_with_dump(member):
     """Return whether the member's next comparison of shared keys asks for all records."""
-    member.plane.reconcile("b", ignore_result)
+    member.plane.reconcile("b", ignore)
     return not is_sheet(requests(member)[-1])
 
 
@@ -135,7 +135,7 @@ def test_the_peers_own_tombstones_do_not_make_the_values_that_follow_them_suspec
     tombstones = tuple(record(f"gone {ms}", None, ms=ms - month_ms) for ms in (1, 2))
     value = record("old", ms=-month_ms)
     terms = tuple(map(member.state.shared.term, (*tombstones, value)))
-    member.plane.reconcile("b", ignore_result)
+    member.plane.reconcile("b", ignore)
     for fields in ({"terms": terms}, {"records": tombstones}, {"records": (value,)}):
         member.respond("b", encode_sheet(Sheet(Scope.SHARED, **fields)))
     assert not member.plane.is_busy

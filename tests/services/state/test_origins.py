@@ -9,9 +9,9 @@ from tests.services.state.world import START_MS
 from trio_gossip._model.errors import PeerUnreachableError
 from trio_gossip.services._state.lineage import LEAD_SECONDS, NAMED_MAX, UPGRADE_MS, Saved
 from trio_gossip.services._state.origin import Origin
-from trio_gossip.services._state.plane import ignore_result
 from trio_gossip.services._state.records import Scope
 from trio_gossip.services._state.status import CatchUpPhase, PeerStatus, encode_status
+from trio_gossip.services._state.store import ignore
 from trio_gossip.services._state.wire import (
     Lineage,
     Sheet,
@@ -45,13 +45,13 @@ def respond(member, lineage, **fields):
 
 
 def compare(member, lineage):
-    member.plane.reconcile("b", ignore_result)
+    member.plane.reconcile("b", ignore)
     respond(member, lineage)
 
 
 def begin_transfer(member, lineage, wanted):
     """Compare with peer b, up to the request for a record."""
-    member.plane.reconcile("b", ignore_result)
+    member.plane.reconcile("b", ignore)
     respond(member, lineage, terms=(member.state.shared.term(wanted),))
 
 
@@ -280,7 +280,7 @@ def test_a_fetch_withholds_only_the_origin_of_a_new_store(records, told):
     member = with_file("b", records=records)
     member.state.catch_up._doubt("b")
     member.hear(KEY)
-    member.plane.fetch("b", ignore_result)
+    member.plane.fetch("b", ignore)
     lineage, _ = split_lineage_untrusted(member.world.letters[0].payload)
     assert lineage.origin == told
     assert lineage.is_blank == (told is None)
@@ -288,11 +288,11 @@ def test_a_fetch_withholds_only_the_origin_of_a_new_store(records, told):
 
 def test_a_withheld_origin_is_told_after_the_fetch_and_never_withheld_again():
     member = with_file("b", "c", records=[])
-    member.plane.fetch("b", ignore_result)
+    member.plane.fetch("b", ignore)
     member.state.lineage.hear("c", Lineage())
     member.state.handle_timeout()
     respond(member, Lineage())
-    member.plane.fetch("b", ignore_result)
+    member.plane.fetch("b", ignore)
     assert member.asked == ["b", "c", "b"]
     for request in member.world.letters:
         lineage, _ = split_lineage_untrusted(request.payload)

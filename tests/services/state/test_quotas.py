@@ -53,7 +53,7 @@ def test_overwriting_one_key_does_not_grow_the_index_of_arrivals():
     keys = made("a")
     for _ in range(200):
         keys.set("k", b"v", now_ms=NOW)
-    assert keys.slots.count(0, keys.slots.last) < 100
+    assert len(keys.slots._arrivals) < 100
 
 
 def test_a_deleted_key_cannot_be_set_again_beyond_the_quota(scope):

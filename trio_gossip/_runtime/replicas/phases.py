@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from abc import ABC, abstractmethod
 from enum import Enum, auto
 from typing import TYPE_CHECKING
 
@@ -13,6 +12,7 @@ from trio_gossip._model.errors import CallTimeoutError
 
 if TYPE_CHECKING:
     from trio_gossip._runtime.host import DriverHost
+    from trio_gossip._runtime.replicas.loader import BaseLoader
     from trio_gossip._runtime.replicas.program import Program
 
 
@@ -28,12 +28,14 @@ class Phase(Enum):
     """The call has raised or was cancelled, so the name is free again."""
 
 
-class BaseReplicator(ABC):
+class BaseReplicator:
     """The coordinator of one replica. It runs in the member's thread.
 
     Attributes:
         loaded_from: The member whose state has ended the loading, or None.
     """
+
+    _loader: BaseLoader  # set by the subclass
 
     def __init__(self, host: DriverHost, program: Program) -> None:
         self.phase = Phase.STARTING
@@ -50,11 +52,6 @@ class BaseReplicator(ABC):
     def is_loaded(self) -> bool:
         """Return whether this member is a holder. Any thread may ask."""
         return self.phase is Phase.LOADED
-
-    @property
-    @abstractmethod
-    def _obstacle(self) -> str:
-        """Return what the loading is waiting for."""
 
     async def _wait_or_abandon(self, seconds: float | None, is_required: bool) -> None:
         """Wait for as long as :meth:`.Cluster.replicate` does, and raise its errors."""
@@ -74,8 +71,8 @@ class BaseReplicator(ABC):
             return
         what = f"did not load within {seconds:g} s"
         if is_required:
-            raise CallTimeoutError(f"{self._program.label} {what}: {self._obstacle}")
-        self._program.warn(f"{what}, and goes on loading", self._obstacle)
+            raise CallTimeoutError(f"{self._program.label} {what}: {self._loader.obstacle}")
+        self._program.warn(f"{what}, and goes on loading", self._loader.obstacle)
         self.phase = Phase.LOADING
 
     def _set_loaded(self, holder: str | None) -> None:

@@ -130,7 +130,7 @@ class DrainWrites:
     def _count_unstored(self) -> int:
         """Return the number of shared values that no known store would keep."""
         catch_up = self._state.catch_up
-        if catch_up.is_stored or catch_up.is_in_peer_store:
+        if catch_up.is_stored() or catch_up.is_in_peer_store:
             return 0
         use = self._state.replica(Scope.SHARED).slots.use
         return use.records - use.deleted_records

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import deque
+from collections import OrderedDict
 from typing import Final
 
 from trio_gossip._util.lru import LRUDict
@@ -28,16 +28,15 @@ class Backlog:
     """A bounded queue of deltas or states. A payload that is still queued is not added again."""
 
     def __init__(self) -> None:
-        self._order: deque[bytes] = deque()
-        self._queued = set[bytes]()
+        self._queued: OrderedDict[bytes, None] = OrderedDict()
         self._size = 0
 
     def __len__(self) -> int:
-        return len(self._order)
+        return len(self._queued)
 
     @property
     def is_full(self) -> bool:
-        return len(self._order) >= BACKLOG_ITEMS_MAX or self._size >= BACKLOG_BYTES_MAX
+        return len(self._queued) >= BACKLOG_ITEMS_MAX or self._size >= BACKLOG_BYTES_MAX
 
     def add(self, payload: bytes) -> bool:
         """Queue a payload, or return False if there is no room for it."""
@@ -45,15 +44,13 @@ class Backlog:
             return True
         if self.is_full:
             return False
-        self._order.append(payload)
-        self._queued.add(payload)
+        self._queued[payload] = None
         self._size += len(payload)
         return True
 
     def pop(self) -> bytes:
         """Remove and return the oldest payload."""
-        payload = self._order.popleft()
-        self._queued.remove(payload)
+        payload, _ = self._queued.popitem(last=False)
         self._size -= len(payload)
         return payload
 

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Final
 
 from trio_gossip._model.errors import LocalProtocolError
 from trio_gossip._util.lru import LRUDict
-from trio_gossip.services._state.plane import ignore_result
 from trio_gossip.services._state.records import HybridClock
+from trio_gossip.services._state.store import ignore
 from trio_gossip.services._state.wire import WallTime, encode_wall_time
 
 if TYPE_CHECKING:
@@ -84,7 +84,7 @@ class Clocks:
         for peer in self._host.rng.sample(others, min(RESYNC_PEERS, len(others))):
             self.send_time(peer)
             for plane in planes:
-                plane.reconcile(peer, ignore_result)
+                plane.reconcile(peer, ignore)
 
     def stamp_ahead(self, writer: str, ahead_ms: int) -> None:
         """Log a shared key with a timestamp from the future, once for each writer."""

@@ -43,9 +43,6 @@ class RateLimiter:
     def __init__(self) -> None:
         self._buckets: LRUDict[str, _Bucket] = LRUDict()
 
-    def __len__(self) -> int:
-        return len(self._buckets)
-
     def try_admit(self, peer: str, now: float) -> bool:
         """Charge ``peer`` one unit for a request, or return False if it has none left."""
         units = self._units_left(peer, now)

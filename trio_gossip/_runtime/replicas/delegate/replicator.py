@@ -99,10 +99,6 @@ class Delegate(BaseReplicator):
         """Set if something was dropped since the last repair began."""
         self._running = trio.CancelScope()
 
-    @property
-    def _obstacle(self) -> str:
-        return self._loader.obstacle
-
     async def start(self, seconds: float | None, *, is_required: bool) -> None:
         """Wait for as long as :meth:`.Cluster.replicate` does, and raise its errors."""
         self._host.turn(self._host.engine.carry_state, self)
@@ -210,7 +206,7 @@ class _Loader(BaseLoader):
         return outcome
 
 
-class _HandOver(BaseHandOver):
+class _HandOver(BaseHandOver[DelegatePeers]):
     """The hand-over of the state. The search for an heir gives it to each peer that it asks.
 
     Attributes:
