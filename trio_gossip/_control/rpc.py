@@ -24,7 +24,6 @@ class _AskRequest(NamedTuple):
     """The call that a client asks for, without its target.
 
     Attributes:
-        handler: The name of the handler.
         seconds: The timeout.
     """
 
@@ -36,11 +35,8 @@ class _AskRequest(NamedTuple):
 async def ask_members(cluster: Cluster, arguments: Sequence[Any], send_row: SendRow) -> None:
     """Call one member or all with a tag, streaming each response and finally each failure.
 
-    Args:
-        cluster: The calling member.
-        arguments: Whether the target is a tag; the target, which is a member's name, a tag or a
-            mapping of tags; and the fields of an ``_AskRequest``.
-        send_row: Sends a row to the client.
+    The ``arguments`` are whether the target is a tag; the target, which is a member's name, a tag
+    or a mapping of tags; and the fields of an ``_AskRequest``.
     """
     is_tag, target, *fields = arguments
     request = _AskRequest(*fields)

@@ -42,7 +42,6 @@ class Quorum(Feature):
     """The owner of ``Hold.QUORUM``. Only a member with the setting has this feature.
 
     Args:
-        host: The driver.
         readiness: Takes the hold, and the time at which the lease ends.
         catch_up: Keeps the member unready until it has the data of the given witnesses.
 
@@ -84,7 +83,6 @@ class Quorum(Feature):
         self._sleep.cancel()
 
     def contact_changed(self) -> None:
-        """Tell the lease whether this member is isolated."""
         self._lease.set_isolated(self._host.engine.is_isolated)
         self._sleep.cancel()
 

@@ -47,7 +47,6 @@ class Syncs:
     """The requests to the peers. A peer has a task while it is asked, and for a while afterwards.
 
     Args:
-        host: The driver.
         progressed: Called when a request has ended.
     """
 
@@ -59,7 +58,6 @@ class Syncs:
         """Where each task waits for the next request."""
 
     def copy_of(self, peer: Member) -> Copy:
-        """Return the copy of a peer's current process."""
         copy = self._copies.get(peer.name)
         if copy is None or (copy.member.life, copy.member.address) != (peer.life, peer.address):
             copy = self._copies[peer.name] = Copy(peer)

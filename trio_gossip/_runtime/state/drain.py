@@ -55,11 +55,7 @@ async def hand_writes_to(
 ) -> bool:
     """Hand all writes to a member; return whether it confirmed them and is still active.
 
-    Args:
-        host: The driver.
-        name: The member's name.
-        pauses: The seconds to wait before each further attempt.
-        limiter: Held during each attempt.
+    ``pauses`` are the seconds before each further attempt. ``limiter`` is held during each attempt.
     """
     engine = host.engine
     remaining = iter(pauses)

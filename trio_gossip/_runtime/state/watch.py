@@ -135,7 +135,6 @@ class StateChangesRegistry(Feature):
             self._open[changes] = None
 
     def remove(self, changes: StateChanges) -> None:
-        """Unregister an iterator."""
         self._open.pop(changes, None)
 
     def publish(

@@ -48,8 +48,6 @@ class Writer:
     Attributes:
         page: Rows that wait for the member, which sets this to None. Nothing is read until then.
         error: Why the last step failed, or None.
-        steps: The number of steps so far.
-        failures: The number of steps that have failed.
         saved: The backlog's ``added`` up to which all changes are in the file.
         reads_wanted: The member increments this to have the file read immediately.
         reads_done: The value of ``reads_wanted`` when the last read to the end began.
@@ -214,5 +212,4 @@ class WriterTask:
         self._pause.cancel()
 
     def stop(self) -> None:
-        """End the task."""
         self._scope.cancel()

@@ -26,7 +26,6 @@ class Summary:
     """The report of a run. Nothing in it depends on wall-clock time.
 
     Attributes:
-        passed: The run succeeded.
         parameters: The names and values of the inputs.
         about: The description of the scenario; empty for a plan.
         rows: The names and values of the results.
@@ -180,10 +179,7 @@ def _rounded(seconds: float | None) -> float | None:
 def summarize_replay(scenario: Scenario, report: Report, *, checked: bool) -> Summary:
     """Build the report for a replayed scenario.
 
-    Args:
-        scenario: The scenario that was replayed.
-        report: The result of the replay.
-        checked: All rules were checked, and not only the final agreement.
+    ``checked`` says that all rules were checked, and not only the final agreement.
     """
     if report.violations:
         what = "a rule was broken" if checked else "the run did not complete correctly"

@@ -49,7 +49,6 @@ class RunPlan:
         nodes: The number of members, at least 2.
         kill: The number of members that crash; less than ``nodes``.
         loss: The probability that a packet is lost.
-        seed: The seed for all randomness.
         profile: The timing preset of every member.
         seconds: The time limit in virtual seconds.
     """
@@ -67,18 +66,14 @@ class RunOutcome:
     """The result of running a plan. Times are in virtual seconds.
 
     Attributes:
-        plan: The parameters of the run.
         formed_at: The time of the first convergence after the last start; None if never.
-        started_at: The time at which the last member started.
         deaths: The dissemination record of each crash, in the order of the crashes.
         suspicions: The number of times that a member began to suspect a running member.
         declarations: The number of times that a member declared a running member failed.
-        packets: The number of packets sent.
         lost: The number of those packets that a link lost.
         bytes: The bytes sent, excluding lower-layer headers.
         node_seconds: The total running time of all members.
         seconds: The simulated time.
-        steps: The number of simulation steps.
         survivors: The number of members running at the end.
         agreed: At the end, every survivor lists exactly the survivors.
         findings: The checkers' results; None if no checkers ran.
@@ -150,7 +145,6 @@ class Scene:
     """The runner of a plan.
 
     Args:
-        plan: The parameters of the run.
         trace: Records the run; by default only a digest is computed.
         progress: Called periodically with the phase's name and its completed fraction, 0 to 1.
         check: Check every protocol rule at every step.

@@ -17,7 +17,6 @@ class Lifetime(NamedTuple):
     """The life of the value that one local write has set.
 
     Attributes:
-        number: The number of the write.
         ttl_ms: The time from the write to the deadline.
         deadline_ms: The wall time at which the value expires.
     """

@@ -18,11 +18,7 @@ ROSTER_BYTES: Final = 4
 
 
 class Roster:
-    """The local roster, which is hashed again only when a member has changed.
-
-    Args:
-        members: Returns the active members, including this one.
-    """
+    """The local roster, which is hashed again only when a member has changed."""
 
     def __init__(self, members: Callable[[], tuple[Member, ...]]) -> None:
         self._members = members
@@ -30,7 +26,6 @@ class Roster:
         self._value = 0
 
     def read(self) -> int:
-        """Return the roster."""
         # The table's version would not do here: a member's life can arrive late, without an event.
         members = self._members()
         if members != self._hashed:

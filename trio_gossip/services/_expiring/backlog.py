@@ -115,7 +115,6 @@ class Lag:
         """The longest lead within the first ``OVERLOAD_SECONDS``."""
 
     def record_written(self, size: int, now: float) -> None:
-        """Record writes that have to wait."""
         self._lead_bytes += size
         if now < self._grace_until:
             self._tolerated_bytes = max(self._tolerated_bytes, self._lead_bytes)

@@ -28,9 +28,6 @@ class Bucket:
 
     A write runs in the program's thread, where Ctrl-C can end it between any two steps. So each
     change is counted until it is complete, and a bucket with an incomplete one is summed afresh.
-
-    Args:
-        rows: The rows of all buckets, by slot.
     """
 
     __slots__ = ("_incomplete_changes", "_rows", "_sorted_terms", "_terms", "_total")

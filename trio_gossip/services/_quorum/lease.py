@@ -122,7 +122,6 @@ class Staffing:
 
     @property
     def has_majority(self) -> bool:
-        """Return whether most hosts have an active member."""
         return len(self.hosts) >= self.majority
 
 
@@ -134,7 +133,6 @@ class _Contact:
         peers: Its active members, other than this one.
         responder: The member that has acked last, if any.
         acked_at: When the latest ping was sent that one of its members has acked.
-        pinged_at: When it was last pinged.
     """
 
     peers: list[Member] = attrs.Factory(list["Member"])
@@ -154,15 +152,9 @@ class Lease:
     Times are those of a clock that keeps running while the process is paused.
 
     Args:
-        entries: The names and addresses of the setting.
         silence: The shortest silence, in seconds, for which a member is declared failed.
-        is_own: Returns whether an IP address is one of this member's host.
         rng: Chooses among the members of a host.
         now: The time of the start.
-        is_spare: Returns whether an IP address may be that of an unused interface of this host.
-
-    Attributes:
-        seconds: The length of the lease.
     """
 
     def __init__(
@@ -223,7 +215,6 @@ class Lease:
         self._roll_call.is_isolated = is_isolated
 
     def acked(self, peer: Member, sent_at: float) -> None:
-        """Record that a peer has acked the ping that was sent at ``sent_at``."""
         self._roll_call.acked(peer)
         for machine, contact in self._contacts.items():
             if self._runs_on(peer, machine) and sent_at > contact.acked_at:

@@ -83,7 +83,6 @@ class RollCall:
         return min(self._pinged_at + self._pause, self._began_at + self._silence)
 
     def take_pings(self, now: float) -> list[Member]:
-        """Return the members to ping now."""
         if self._began_at == math.inf or now < self._pinged_at + self._pause:
             return []
         count = min(len(self.peers), self._pings_max)

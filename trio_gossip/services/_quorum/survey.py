@@ -160,6 +160,5 @@ class Survey(Service):
         raise LocalProtocolError("the quorum's survey takes no commands")
 
     def answer_untrusted(self, payload: bytes, source: str) -> bytes:
-        """Refuse a request on a stream."""
         del payload, source
         raise RequestRefusedError("the quorum's survey uses only datagrams")

@@ -36,7 +36,6 @@ class Message(NamedTuple):
     Attributes:
         kind: ``REQUEST`` or ``RESPONSE``.
         life: The life of the process that is asked. A response repeats that of its request.
-        settings: The sender's settings.
     """
 
     kind: int

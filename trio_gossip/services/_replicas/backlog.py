@@ -49,7 +49,6 @@ class Backlog:
         return True
 
     def pop(self) -> bytes:
-        """Remove and return the oldest payload."""
         payload, _ = self._queued.popitem(last=False)
         self._size -= len(payload)
         return payload
@@ -68,7 +67,6 @@ class Merged:
         self._theirs: LRUDict[bytes, None] = LRUDict()
 
     def on_snapshot(self, snapshot: bytes) -> None:
-        """Record this member's latest snapshot."""
         digest = digest_of(snapshot)
         if digest != self._ours:
             self._ours = digest

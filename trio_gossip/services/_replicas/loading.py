@@ -48,11 +48,9 @@ class LoadAttempt:
         self._tried = set[str]()
 
     def untried(self, peers: Sequence[str]) -> list[str]:
-        """Return the peers that have not been asked for a snapshot."""
         return [peer for peer in peers if peer not in self._tried]
 
     def on_pull(self, holder: str) -> None:
-        """Record that a holder is asked for its snapshot."""
         self._tried.add(holder)
 
     def on_unreached(self, reason: str) -> None:
@@ -68,10 +66,7 @@ class LoadAttempt:
     ) -> Loaded | Unknown:
         """Decide whether nobody holds the state, after a search has found no further holder.
 
-        Args:
-            search: That search.
-            peers: The current peers.
-            why_unready: Why this member is not ready now, or None.
+        ``peers`` and ``why_unready`` describe the present, not the start of the attempt.
 
         Raises:
             AnswerError: There are holders, and it is certain that none can make a snapshot.

@@ -44,11 +44,7 @@ def waves(peers: Sequence[str]) -> Iterator[Sequence[str]]:
 
 
 class Search:
-    """One round of asking peers for their status.
-
-    Attributes:
-        found: The chosen peer, or None.
-    """
+    """One round of asking peers for their status."""
 
     def __init__(self, peers: Sequence[str], goal: Goal) -> None:
         self.found: str | None = None

@@ -46,8 +46,6 @@ class Clocks:
     """One member's clocks, and the notices about clocks that it logs and sends.
 
     Args:
-        host: The engine.
-        wall_ms: Returns the wall clock time in milliseconds since 1970.
         skew_ms: The difference between two clocks that is tolerated.
         jumped: Called when a write finds that the wall clock has jumped back.
 

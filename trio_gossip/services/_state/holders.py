@@ -30,7 +30,6 @@ class FirstKeys:
 
     Attributes:
         are_missing: Returns whether the member has no copy of the cluster's keys yet.
-        members: Returns the active members, including this one.
         evidence: Returns what is known of a member that is not active.
     """
 

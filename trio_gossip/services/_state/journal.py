@@ -52,7 +52,6 @@ class WriteJournal:
         return sum(map(len, self._numbers.values()))
 
     def add(self, scope: Scope, slot: Slot) -> None:
-        """Record a local write."""
         self.written += 1
         numbers = self._numbers[scope]
         numbers.pop(slot, None)

@@ -16,7 +16,6 @@ class Origin(NamedTuple):
     Attributes:
         is_tentative: Whether its members hold nothing of their own, or have given it up.
         drawn_ms: The wall time at which it was drawn.
-        salt: A random number.
         is_upgrade: Whether it was drawn for a file that had data already.
     """
 
@@ -27,7 +26,6 @@ class Origin(NamedTuple):
 
     @property
     def firm(self) -> Origin:
-        """Return the same origin, but not tentative."""
         return self._replace(is_tentative=False)
 
 
@@ -48,7 +46,6 @@ def encode_origin(origin: Origin | None) -> int:
 
 
 def decode_origin(number: int) -> Origin | None:
-    """Return the origin that a number stands for."""
     if not number:
         return None
     drawn_ms, low_bits = divmod(number % _TENTATIVE, 1 << RANDOM_BITS)

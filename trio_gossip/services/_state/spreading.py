@@ -45,9 +45,6 @@ class Spreader(Fetcher[Announced, Record]):
     """Gossips the records that are new to this member, and fetches the long ones.
 
     Args:
-        host: The engine.
-        replicas: The replica of each scope.
-        fetched: Called with each long record that has been fetched.
         changed: Called when the records or :attr:`deadline` may have changed.
     """
 
@@ -129,7 +126,6 @@ class Spreader(Fetcher[Announced, Record]):
         return self._fetch_deadline if self._fetches else math.inf
 
     def handle_timeout(self) -> None:
-        """Advance the fetches, and call ``changed``."""
         self._advance_fetches()
 
     def _set_deadline(self) -> None:

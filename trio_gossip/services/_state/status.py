@@ -70,7 +70,6 @@ class PeerStatus:
 
 
 def encode_status(status: PeerStatus) -> bytes:
-    """Encode a status."""
     ticks = 0 if status.age is None else min(int(status.age * _TICK_HERTZ) + 1, _TICKS_MASK)
     bits = sum(1 << scope for scope in status.empty)
     bits |= status.phase << _PHASE_SHIFT

@@ -30,11 +30,7 @@ _REST: Final = Struct(">xQQ?")
 
 
 class SharedFile:
-    """The part of a store that keeps the shared keys. This base class stands for no store.
-
-    Attributes:
-        path: The path of the store.
-    """
+    """The part of a store that keeps the shared keys. This base class stands for no store."""
 
     path = ""
 

@@ -62,7 +62,6 @@ class UnreadStore:
 
     @property
     def is_awaited(self) -> bool:
-        """Return whether the member waits for any store."""
         return self.awaited is not Awaited.NO_STORE
 
     def on_own_unreadable(self) -> None:

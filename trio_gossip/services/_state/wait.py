@@ -53,9 +53,6 @@ class Wait:
     """One period of being behind. Times are engine times.
 
     Args:
-        host: The engine's interface.
-        planes: The plane of each scope.
-        ages: Compares the ages of states.
         first_keys: Says whether the member has had no keys, and whom it then waits for.
 
     Attributes:
@@ -66,7 +63,6 @@ class Wait:
         wanted_since: When the older state that this member has heard of began. It is infinity
             while the member only has doubts.
         pause: The seconds between two requests for a status.
-        has_asked: Whether any peer has been asked for its status.
         asked: The peers whose status is outstanding, each with the time of the request.
         transfers: The peers whose records are being fetched.
         holders: The peers that have shown shared keys and have yet to deliver them, if the member
@@ -208,7 +204,6 @@ class Wait:
 
     @property
     def has_room_for_transfer(self) -> bool:
-        """Return whether a transfer may start."""
         # One transfer brings everything, so another is started only if that one has stalled.
         transfers_max = TRANSFERS_MAX if self._is_stalled else 1
         return len(self.transfers) < transfers_max

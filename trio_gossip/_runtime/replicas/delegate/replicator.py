@@ -69,7 +69,6 @@ class DelegateSlot(Feature):
         return delegate
 
     def end(self) -> None:
-        """Wake the call of ``replicate``."""
         if self._latest is not None:
             self._latest.end()
 
@@ -100,7 +99,6 @@ class Delegate(BaseReplicator):
         self._running = trio.CancelScope()
 
     async def start(self, seconds: float | None, *, is_required: bool) -> None:
-        """Wait for as long as :meth:`.Cluster.replicate` does, and raise its errors."""
         self._host.turn(self._host.engine.carry_state, self)
         self._host.nursery.start_soon(self._run)
         await self._wait_or_abandon(seconds, is_required)
@@ -118,7 +116,6 @@ class Delegate(BaseReplicator):
         return Status.ABSENT if self.phase is Phase.ABANDONED else Status.HOLDING
 
     def abandon(self, error: Exception | None = None) -> None:
-        """Give up a replica that the program has not received. A waiting call raises ``error``."""
         if self.phase is Phase.ABANDONED:
             return  # the engine may carry the state of a new replica by now
         super().abandon(error)
@@ -129,7 +126,6 @@ class Delegate(BaseReplicator):
     # -- what the engine calls ----------------------------------------------------------
 
     def request_snapshot(self) -> None:
-        """Have the engine supplied with a snapshot."""
         self._state.request_snapshot()
 
     def why_no_room(self) -> str | None:

@@ -30,8 +30,6 @@ class DelegateState:
     """The calls of the program's two functions.
 
     Args:
-        host: The driver.
-        program: The functions.
         on_error: Gets what has failed, and the function's error.
     """
 
@@ -55,11 +53,9 @@ class DelegateState:
 
     @property
     def is_empty(self) -> bool:
-        """Return whether the latest snapshot is empty."""
         return not self._latest
 
     def request_snapshot(self) -> None:
-        """Have the engine supplied with a snapshot."""
         self._requested.set()
 
     async def renew(self) -> None:
