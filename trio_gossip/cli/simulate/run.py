@@ -213,7 +213,10 @@ class Scene:
         self._victims = self._rng.sample(self.names, self.plan.kill)
         delays = [0.0] + [_CRASHES_SECONDS * self._rng.random() for _ in self._victims[1:]]
         for delay, name in zip(sorted(delays), self._victims, strict=False):
-            self.simulation.at(delay, partial(self.simulation.crash, name))
+            self.simulation.at(delay, partial(self._crash, name))
+
+    def _crash(self, name: str) -> None:
+        self.simulation.crash(name)
 
     def _deaths(self) -> list[Rumour]:
         return [rumour for rumour in self.watch.spread.rumours if rumour.ended_at is not None]
