@@ -17,7 +17,7 @@ import trio
 from trio_gossip import Call, Cluster, GossipError, SharedValue, StreamCall, open_member
 
 PRICE = SharedValue("price/{sku}", int | None, default=None)
-VERSION = SharedValue("version", int, default=1)
+VERSION = SharedValue("version", int | None, default=None)  # the one that all should have
 UPDATING = SharedValue("updating", str, default="")  # the device whose turn it is
 
 SALES = Call("sales", None, dict[str, str])
@@ -45,7 +45,11 @@ class Device:
 
     async def install(self, version: int) -> None:
         """Install a version, and stop, so that the supervisor starts it."""
-        self.version_file.write_text(str(version))
+        partial = self.version_file.with_suffix(".part")
+        with partial.open("w") as file:
+            print(version, file=file, flush=True)
+            os.fsync(file.fileno())
+        partial.replace(self.version_file)  # in one step, since the power can fail at any time
         signal.raise_signal(signal.SIGTERM)
 
 
@@ -81,6 +85,8 @@ async def roll_out(cluster: Cluster) -> None:
     while True:
         await trio.sleep(5)
         wanted = cluster.shared.get(VERSION)
+        if wanted is None:  # a default would roll back a new device that has started alone
+            continue
         devices = cluster.members(tag="version")
         versions = {member.name: int(member.tags["version"]) for member in devices}
         turn = cluster.shared.get(UPDATING)

@@ -1,7 +1,9 @@
 """The shop on a simulated network. To search more faults, pass ``--gossip-seeds=30``."""
 
 import hashlib
+import os
 import random
+import signal
 from contextlib import asynccontextmanager
 
 import pytest
@@ -157,3 +159,19 @@ async def test_an_update_waits_for_each_device_to_come_back(gossip_network, shop
         till = gossip_network.cluster_of("till-1")
         assert len(till.members(tag={"version": "2"})) == 3
         assert till.shared.get(UPDATING) == ""
+
+
+async def test_no_device_is_rolled_back_before_a_version_is_set(gossip_network, shop):
+    (shop.folder / "till-1").mkdir()
+    (shop.folder / "till-1/version").write_text("2")
+    async with gossip_network.programs(shop.main, "till-1"):
+        await gossip_network.run_for(40)
+    assert FakeDevice(shop, "till-1").version == 2
+
+
+async def test_a_device_keeps_its_version_until_the_new_one_is_on_the_disk(tmp_path, monkeypatch):
+    seen = []
+    monkeypatch.setattr(os, "fsync", lambda _: seen.append(Device(tmp_path).version))
+    monkeypatch.setattr(signal, "raise_signal", lambda _: seen.append(Device(tmp_path).version))
+    await Device(tmp_path).install(2)
+    assert seen == [1, 2]
