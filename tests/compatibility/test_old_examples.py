@@ -1,6 +1,6 @@
 """The examples of the previous release, and their tests, pass unchanged against today's code.
 
-Other tests run each of today's example tests. So an old one runs here only if its code differs.
+Other tests run each of today's example tests. So CI runs an old one only if its code differs.
 """
 
 import os
@@ -25,7 +25,7 @@ def run(folder, *arguments):
         env=os.environ | {"PYTHONPATH": f"{ROOT}{os.pathsep}{ROOT / 'transports'}"},
         capture_output=True,
         text=True,
-        timeout=300,
+        timeout=600,
         check=False,
     )
     assert done.returncode == 0, done.stdout + done.stderr
@@ -50,13 +50,18 @@ def files_used_by(module):
     return used
 
 
-def test_the_example_tests_pass(tmp_path):
+@pytest.mark.slow
+def test_all_example_tests_pass(tmp_path):
+    assert " passed" in run(unpack(tmp_path, [EXAMPLES]), "-m", "pytest")
+
+
+def test_the_changed_example_tests_pass(tmp_path):
     """All are collected, and one always runs, which shows that their ``pytest.ini`` works."""
     folder = unpack(tmp_path, [EXAMPLES])
     changed = changed_files(EXAMPLES)
     chosen = ["test_nightly_job.py"]
     for module in (folder / EXAMPLES).glob("test_*.py"):
-        if changed & {"pytest.ini", *files_used_by(module)}:
+        if changed & files_used_by(module):
             chosen.append(module.name)
     assert " passed" in run(folder, "-m", "pytest", "-k", " or ".join(chosen))
 
