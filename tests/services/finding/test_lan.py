@@ -135,6 +135,12 @@ def test_the_seed_without_targets_is_silent_but_never_vacant():
         assert silence.vacant() == []
 
 
+def test_a_responder_that_has_gone_before_it_was_joined_is_not_vacant():
+    silence = Silence(knowing(a=SEED))
+    silence.set_seeds({LAN: [Address("10.9.9.9", FIRST)]}, 0.0)
+    assert silence.overdue(100.0) == []
+
+
 def test_the_letter_case_of_the_seed_does_not_matter():
     assert parse_seed("LAN+Broadcast") == parse_seed(LAN)
     assert parse_seed(LAN).name_error is None

@@ -203,7 +203,12 @@ class Silence:
         """Return the targets on other hosts that are in a state, if another host is known."""
         if not self._peers.remote:
             return []
-        resolved = [(seed, target) for seed, target in self._silent_since if target is not None]
+        # A broadcast expects a member on no host. Its targets have responded once, and may be gone.
+        resolved = [
+            (seed, target)
+            for seed, target in self._silent_since
+            if target is not None and not names_lan([seed])
+        ]
         # A name may list each host under both IP versions, of which the members use only one. Once
         # a member has been found through a seed, the targets of the other version do not count.
         uses_ipv6 = {
