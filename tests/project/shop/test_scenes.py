@@ -78,6 +78,14 @@ def test_an_excuse_for_two_runners_is_still_needed(play, scene, names, excuse):
     assert play(scene, names) == {excuse}
 
 
+def test_two_devices_that_both_move_to_lower_addresses_do_not_both_win_the_tie(play):
+    async def replace_the_router(site):
+        site.lease({"a": "10.0.0.1", "b": "10.0.0.10"})
+        await trio.sleep(30)
+
+    assert play(replace_the_router, "ab") == set()
+
+
 async def boot_before_the_switch(site):
     with ExitStack() as stack:
         for name in site.hosts:

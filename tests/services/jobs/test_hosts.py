@@ -123,6 +123,40 @@ def test_most_hosts_decide_and_the_first_breaks_a_tie(name, others, silent, side
     assert counter.side is side
 
 
+@pytest.mark.parametrize(("seconds", "side"), [(0, Side.OUTVOTED), (STABLE, Side.MAJORITY)])
+def test_a_new_address_wins_a_tie_only_once_the_other_host_must_know_it(seconds, side):
+    counter = Counter("c", "b")
+    counter.move("c", "a")
+    counter.run_for(seconds)
+    counter.suspect("b")
+    assert counter.side is side
+
+
+@pytest.mark.parametrize("silence", [Counter.suspect, Counter.remove])
+def test_a_new_address_does_not_end_the_wait_of_the_loser_of_a_tie(silence):
+    counter = Counter("c", "b")
+    silence(counter, "b")
+    counter.run_for(STABLE)
+    counter.move("c", "a")
+    counter.run_for(STABLE)
+    assert counter.side is Side.WAITING
+
+
+def test_the_winner_of_a_tie_stays_so_at_a_lower_address():
+    counter = Counter("b", "c")
+    counter.suspect("c")
+    counter.move("b", "a")
+    assert counter.side is Side.MAJORITY
+
+
+def test_an_address_that_no_other_host_has_known_loses_no_tie():
+    counter = Counter("c", "")
+    counter.move("c", "a")
+    counter.join("b")
+    counter.suspect("b")
+    assert counter.side is Side.MAJORITY
+
+
 def test_an_isolated_member_is_outvoted_although_it_lists_all_as_alive():
     counter = Counter("a", "bc")
     counter.show(is_isolated=True)
