@@ -49,3 +49,10 @@ def test_a_reloaded_worker_that_corrects_its_address_does_not_isolate_its_only_p
 def test_a_suspicion_that_arrives_with_a_repair_may_outvote_a_worker_for_a_moment():
     history = play(1799183116284)
     assert history.excuses.counts[Excuse.RELAYED_SUSPICION] == 1
+
+
+@pytest.mark.long
+def test_a_worker_that_starts_without_dns_says_that_its_job_waits():
+    seed = len(SCENES) * 1799587878122 + SCENES.index("late_name")
+    history = play(seed, scenes=("late_name",), steps=1)
+    assert history.excuses.counts[Excuse.HOST_HIT] > 0
