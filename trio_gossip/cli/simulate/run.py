@@ -67,10 +67,11 @@ class RunOutcome:
 
     Attributes:
         formed_at: The time of the first convergence after the last start; None if never.
+        started_at: The time at which the last member started.
         deaths: The dissemination record of each crash, in the order of the crashes.
         suspicions: The number of times that a member began to suspect a running member.
         declarations: The number of times that a member declared a running member failed.
-        lost: The number of those packets that a link lost.
+        lost: The number of sent packets that a link lost.
         bytes: The bytes sent, excluding lower-layer headers.
         node_seconds: The total running time of all members.
         seconds: The simulated time.

@@ -18,7 +18,10 @@ ROSTER_BYTES: Final = 4
 
 
 class Roster:
-    """The local roster, which is hashed again only when a member has changed."""
+    """The local roster, which is hashed again only when a member has changed.
+
+    ``members`` must include the local member, or the rosters of two peers would never be equal.
+    """
 
     def __init__(self, members: Callable[[], tuple[Member, ...]]) -> None:
         self._members = members
