@@ -328,6 +328,7 @@ class History:
     async def settle(self):
         await self.wait_until(self.find_flaw)
         self.note("the shop is whole")
+        self.ledger.note_whole()
 
     def find_trouble(self):
         if self.ledger.uploaded != self.ledger.sold:
@@ -342,6 +343,7 @@ class History:
     async def finish(self):
         await self.wait_until(self.find_trouble)
         await self.rest()
+        check(self.ledger.counts["confirmed"], "no price has been confirmed")
         self.ledger.check_prices()
 
         runs = self.ledger.counts["runs"]

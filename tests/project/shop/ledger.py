@@ -139,6 +139,7 @@ class Ledger:
         self._excused = {}
         self._vacancies = []
         self._address_taken_at = -math.inf
+        self._keys_clashed_at = -math.inf
         self._has_read = set()
         self._updating = set()
         self._doubled = set()
@@ -218,6 +219,14 @@ class Ledger:
     def _gap(self, one, other):
         return self._gaps[frozenset((one, other))]
 
+    @contextmanager
+    def _raising_later(self):
+        """Keep a broken promise from a job or a handler, whose member would only log it."""
+        try:
+            yield
+        except BrokenPromiseError as error:
+            self._broken = error
+
     async def keep_observing(self):
         while True:
             if self._broken is not None:
@@ -233,6 +242,9 @@ class Ledger:
                 if now > gap.until + MEETING_SECONDS:
                     gap.since = now
                 gap.until = now
+        for one, other in combinations(self.processes, 2):
+            if not (self._site.is_cut(one, other) or self._site.share_keys(one, other)):
+                self._keys_clashed_at = now
         for process in self.processes.values():
             self._observe_process(process, now)
         self._observe_meetings()
@@ -266,10 +278,8 @@ class Ledger:
         process = self.processes[cluster.local.name]
         self.runs[job].append(process)
         self.counts["runs"] += 1
-        try:
+        with self._raising_later():
             self.observe()
-        except BrokenPromiseError as error:  # the member would only log it
-            self._broken = error
         try:
             await function(cluster, *arguments)
         finally:
@@ -308,7 +318,9 @@ class Ledger:
         are_strangers = one.founders.isdisjoint(other.founders)
         if are_strangers and one.had_network and other.had_network:
             return Excuse.FOUNDED_APART
-        if not (are_strangers or self._site.share_keys(one.name, other.name)):
+        have_other_keys = not self._site.share_keys(one.name, other.name)
+        has_healed = self._keys_clashed_at >= gap.since  # until then, it is an ordinary partition
+        if not are_strangers and have_other_keys and has_healed:
             return Excuse.LOCKED_OUT
         if self._address_taken_at >= gap.since:
             return Excuse.TOOK_ADDRESS
@@ -328,9 +340,14 @@ class Ledger:
                 return True
         return False
 
+    def note_whole(self):
+        """Note that each job has one runner, so that earlier ones excuse no later update."""
+        self._doubled.clear()
+
     def note_install(self, name):
         others = sorted(self._updating - {name})
-        check(not others or "roll_out" in self._doubled, f"{name} is updated beside {others}")
+        with self._raising_later():
+            check(not others or "roll_out" in self._doubled, f"{name} is updated beside {others}")
         self._updating.add(name)
         self.counts["installs"] += 1
 

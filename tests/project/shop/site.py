@@ -164,6 +164,7 @@ class Site:
             self.ledger.observe()
             yield
         self.hosts[name].unplugs -= 1
+        self.ledger.observe()
 
     @contextmanager
     def partitioned(self, side):
@@ -173,6 +174,7 @@ class Site:
             self.ledger.observe()
             yield
         self._partitions.remove(side)
+        self.ledger.observe()
 
     def lease(self, addresses):
         """Give hosts other addresses, all at once."""

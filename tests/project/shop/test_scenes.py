@@ -1,14 +1,15 @@
 """Faults placed by hand: each excuse for two runners, and bugs for the ledger to notice."""
 
 import random
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 import pytest
+import shop_device
 import trio
 
-from tests.project.shop.ledger import BrokenPromiseError, Excuse
+from tests.project.shop.ledger import JOBS, BrokenPromiseError, Excuse, check
 from tests.project.shop.site import NEW_KEY, OLD_KEY, Site
-from trio_gossip import Cluster
+from trio_gossip import Cluster, GossipError
 from trio_gossip._runtime.finding.lan import Lan
 from trio_gossip.services._finding.network_wait import NetworkWait
 from trio_gossip.services._jobs.hosts import Hosts
@@ -30,6 +31,12 @@ def play(gossip_network, tmp_path):
         return {excuse for excuse in Excuse if site.ledger.counts[excuse]}
 
     return lambda scene, names, in_box="": gossip_network.run(main, scene, names, in_box)
+
+
+def check_one_runner(site):
+    for job in JOBS:
+        runners = site.ledger.runners(job)
+        check(len(runners) == 1, f"the runners of {job} are {runners}")
 
 
 async def swap_addresses(site):
@@ -82,6 +89,7 @@ def test_two_devices_that_both_move_to_lower_addresses_do_not_both_win_the_tie(p
     async def replace_the_router(site):
         site.lease({"a": "10.0.0.1", "b": "10.0.0.10"})
         await trio.sleep(30)
+        check_one_runner(site)
 
     assert play(replace_the_router, "ab") == set()
 
@@ -95,6 +103,8 @@ async def boot_before_the_switch(site):
         for name in site.hosts:
             site.switch_on(name)
         await trio.sleep(45)
+    await trio.sleep(45)  # the devices must meet before `job_patience` ends their wait
+    check_one_runner(site)
 
 
 async def split(site):
@@ -143,3 +153,17 @@ def test_the_ledger_notices_a_bug(play, monkeypatch, scene, names, in_box, bug, 
     monkeypatch.setattr(*bug)
     with pytest.raises(BrokenPromiseError, match=words):
         play(scene, names, in_box)
+
+
+def test_the_ledger_notices_two_updates_at_once(play):
+    async def update_both(site):
+        for name, process in site.ledger.processes.items():
+            site.network.start_soon(name, update, process.cluster, name)
+        await trio.sleep(5)
+
+    async def update(cluster, name):
+        with suppress(GossipError):
+            await cluster.ask(name, shop_device.UPDATE, 2)
+
+    with pytest.raises(BrokenPromiseError, match="is updated beside"):
+        play(update_both, "ab")

@@ -177,7 +177,7 @@ class Scene:
         held_up = [each for each in group if self.is_held_up(each, began) and each not in witnesses]
         if not held_up or began == math.inf:
             return None
-        if any(each.writes_early for each in group):
+        if len(group) > 1 and any(each.writes_early for each in group):
             return Loss.WROTE_EARLY
         seconds = began + self.seconds - min(each.at for each in held_up)
         return self._find_loss_by_fault(group, held_up, seconds)

@@ -36,6 +36,7 @@ def test_founders_that_write_early_do_not_wait_for_each_other():
         ((FIRST, SECOND), Trouble.FIREWALL, 15, Loss.HIDDEN),
         ((WRITER, SECOND), Trouble.PAUSE, 8, Loss.WROTE_EARLY),
         ((WRITER, SECOND), Trouble.NONE, 0, None),
+        ((WRITER,), Trouble.PAUSE, 8, None),
         ((FIRST, LATE_SCRIPT), Trouble.PAUSE, 8, None),
         ((EARLY_SCRIPT, FIRST), Trouble.PAUSE, 8, Loss.CAME_FIRST),
         ((EARLY_SCRIPT, FIRST), Trouble.NONE, 0, None),
